@@ -52,8 +52,6 @@ extern const struct one_address_hooks {
     bool (*is_standalone)(const struct conn *c);
     /* Returns the error for a command that a proxy-mode client's script may not call, or NULL. */
     const char *(*refuses_call)(const struct worker *w, const struct request *rq);
-    /* Returns true for a query of c's TXN that every primary answers from its share. */
-    bool (*asks_shares)(const struct conn *c, const struct cmd_spec *spec);
     /* Returns the id of the client for which that connection stands, or else its own. Any thread may
      * call it. */
     uint64_t (*client_id)(uint64_t conn_id);
@@ -93,44 +91,15 @@ extern const struct one_address_hooks {
 /* ---- Transactions across nodes (node/cluster/across). */
 
 struct draft;
-struct proxy_job;
 
 extern const struct across_hooks {
     /* Returns true if c's requests may use the keys of several groups. */
     bool (*is_on)(const struct conn *c);
-    /* Returns true for a script that is not to run in place, because it may need other nodes. */
-    bool (*wants_script)(struct conn *c, const struct request *rq);
-    /* Returns true for a SORT whose patterns may name the keys of any group. */
-    bool (*wants_sort)(const struct conn *c, const struct request *rq);
-    /* Returns true for a command about all keys that can be a transaction across nodes. */
-    bool (*covers)(const struct conn *c, const struct request *rq);
-    /* Runs the request, which may be an EXEC, as a transaction across nodes, and answers it later. */
-    void (*start)(struct conn *c, const struct request *rq);
-    /* The same for the job of a blocking command whose keys a slot move has parted. Returns false if
-     * memory runs out. */
-    bool (*takes_parted)(struct conn *c, const struct proxy_job *j);
-    /* Runs a command of c's TXN on the transaction's shares of several nodes, and answers it later. */
-    void (*run_in_txn)(struct conn *c, const struct request *rq);
-    /* Returns the argument with which @ASK and its like tell the primaries about the running query of
-     * c's TXN, or nothing. */
-    struct bytes (*describe_query)(struct conn *c);
-    void (*note_query)(struct conn *c, const struct request *rq); /* For each request of a TXN. */
-    admit_step *ask_in_txn; /* Takes a peer's request that has that argument. */
+    /* Returns true for a query of c's TXN that every primary answers from its share. */
+    bool (*asks_shares)(const struct conn *c, const struct cmd_spec *spec);
     /* Returns true if an undecided part on this node could change what the draft has searched or listed.
      * The caller holds the draft's shards. */
     bool (*threatens)(const struct draft *d);
-    /* Commits c's TXN, which has shares on several nodes, and answers rq later. */
-    void (*commit_txn)(struct conn *c, const struct request *rq);
-    /* Remembers the keys of a WATCH. `is_here` says that c itself watches them. */
-    void (*note_watch)(struct conn *c, const struct request *rq, bool is_here);
-    /* Sends a WATCH to the primaries of its keys. */
-    void (*watch)(struct conn *c, const struct request *rq);
-    cmd_run_conn *run_outcome; /* Answers @OUTCOME. */
-    /* Takes a peer's request if it is one of the commands of node/cluster/across, and otherwise does nothing. */
-    admit_step *peer_command;
-    /* A read that names no key meets no claim. So it waits for the writes that are on their way to this
-     * node, and that a client may know of. Returns true if it has been postponed or refused. */
-    bool (*stops_read)(struct conn *c);
     /* Returns true if a reply could show a commit that may yet abort, and so must wait for the replicas. */
     bool (*may_leak)(bool names_no_key);
     /* Returns true while a transaction keeps the slot from changing its owner. */

@@ -198,7 +198,6 @@ struct across_conn { /* The state of a connection. */
     struct attempt *attempt;
     uint64_t left_ticks; /* If its script was undone and runs again across nodes: when it began. */
     uint32_t pop_depth;  /* How many keys its last pop has had to try. */
-    struct buf query;    /* The last query of its TXN, as across_describe_query() returns it. */
     struct served {      /* For a peer: a part that it has left behind. One may still be applied. */
         struct head head;
         uint64_t shards; /* The part's shards, or 0 if the entry is free. */
@@ -217,7 +216,14 @@ void serve__init(void);
 /* Returns that connection of w, or NULL if it has closed. */
 struct conn *serve__find_conn(const struct worker *w, struct for_conn of);
 
-/* ---- The part of a pipeline (pipeline.c). The caller holds the shards of its keys. */
+/* ---- Pipelines that run as batches (pipeline.c). */
+bool pipeline__takes(const struct conn *c, const struct request *rq);
+void pipeline__offer(struct proxy_job *j,
+                     const struct request *rq); /* For a request that it takes. */
+bool pipeline__has_claim(const struct conn *c,
+                         const struct request *rq); /* For a peer's request. */
+admit_step pipeline__admit; /* Runs a peer's admitted request, if that belongs to a batch. */
+/* The caller of these two holds the shards of the keys. */
 bool pipeline__may_claim(struct conn *c, struct bytes items);
 void pipeline__open(struct conn *c, struct part *p);
 
@@ -395,6 +401,8 @@ void steps__end(struct attempt *a);
 void steps__run_round(struct attempt *a, struct commit_round *r, struct member **of);
 
 /* ---- The outcome of a commit whose home was lost (outcome.c). */
+extern struct cmd_spec outcome__command; /* @OUTCOME */
+void outcome__init(void);
 void outcome__remember(struct commit_id id, enum commit_outcome outcome);
 /* Asks a prepared part until it knows, or the time is up. */
 enum commit_outcome outcome__find(struct attempt *a, struct member *prepared);
@@ -467,24 +475,36 @@ void wake__note_ends(struct attempt *a, struct request *rq, struct buf *ends);
 bool wake__await(struct attempt *a, const struct request *rq, struct bytes ends, uint64_t ms);
 void wake__pass(struct attempt *a); /* Passes its batons on. */
 
-/* ---- The hooks of `across` (node/core/cluster_hooks.h), and their like. */
-bool across_is_on(const struct conn *c);
+/* ---- What node/cluster/ways calls. */
+/* Returns true for a script that is not to run in place, because it may need other nodes. */
 bool across_wants_script(struct conn *c, const struct request *rq);
+/* Returns true for a SORT whose patterns may name the keys of any group. */
 bool across_wants_sort(const struct conn *c, const struct request *rq);
+/* Returns true for a command about all keys that can be a transaction across nodes. */
 bool across_covers(const struct conn *c, const struct request *rq);
+/* Runs the request, which may be an EXEC, as a transaction across nodes, and answers it later. */
 void across_start(struct conn *c, const struct request *rq);
-bool across_takes_parted(struct conn *c, const struct proxy_job *j);
+/* Runs a command of c's TXN on the transaction's shares of several nodes, and answers it later. */
 void across_run_in_txn(struct conn *c, const struct request *rq);
-struct bytes across_describe_query(struct conn *c);
-void across_note_query(struct conn *c, const struct request *rq);
-admit_step across_ask_in_txn;
-bool across_threatens(const struct draft *d);
+void across_note_query(struct conn *c, const struct request *rq); /* For each request of a TXN. */
+admit_step across_ask_in_txn; /* Takes a peer's request that has that argument. */
+/* Commits c's TXN, which has shares on several nodes, and answers rq later. */
 void across_commit_txn(struct conn *c, const struct request *rq);
+/* Remembers the keys of a WATCH. `is_here` says that c itself watches them. */
 void across_note_watch(struct conn *c, const struct request *rq, bool is_here);
+/* Sends a WATCH to the primaries of its keys. */
 void across_watch(struct conn *c, const struct request *rq);
-cmd_run_conn across_run_outcome;
+/* Takes a peer's request if it is one of the commands of node/cluster/across, and otherwise does nothing. */
 admit_step across_peer_command;
+/* A read that names no key meets no claim. So it waits for the writes that are on their way to this
+     * node, and that a client may know of. Returns true if it has been postponed or refused. */
 bool across_stops_read(struct conn *c);
+bool across_may_span(const struct conn *c);
+
+/* ---- The hooks of `across` (node/core/cluster_hooks.h). */
+bool across_is_on(const struct conn *c);
+bool across_asks_shares(const struct conn *c, const struct cmd_spec *spec);
+bool across_threatens(const struct draft *d);
 bool across_may_leak(bool names_no_key);
 bool across_holds_slot(uint16_t slot);
 bool across_is_settled(void);

@@ -46,9 +46,7 @@ struct across_conn *across__conn(struct conn *c)
 {
     struct across_conn *own = c->module[CONN_MODULE(across)];
     if (own != NULL) return own;
-    own = c->module[CONN_MODULE(across)] = mem_zalloc(MEM_CONN, sizeof *own);
-    own->query.tag = MEM_CONN;
-    return own;
+    return c->module[CONN_MODULE(across)] = mem_zalloc(MEM_CONN, sizeof *own);
 }
 
 uint64_t attempt__now_ms(const struct attempt *a)
@@ -404,7 +402,6 @@ void attempt__forget(struct conn *c)
         a->job = NULL;
         if (is_suspended) attempt__wake(a);
     }
-    buf_free(&own->query);
     mem_free(MEM_CONN, own, sizeof *own);
     c->module[CONN_MODULE(across)] = NULL;
 }
@@ -442,6 +439,7 @@ static bool init(void)
 {
     store__init();
     order__init();
+    outcome__init();
     serve__init();
     command__init();
     wake__init();

@@ -25,7 +25,7 @@ void outcome__remember(struct commit_id id, enum commit_outcome outcome)
     (void)pthread_mutex_unlock(&table_lock);
 }
 
-void across_run_outcome(struct call *c)
+static void run_outcome(struct call *c)
 {
     struct commit_id id = {0};
     (void)READ_AS(id, c->argv[1]);
@@ -33,6 +33,13 @@ void across_run_outcome(struct call *c)
     struct remembered found = *entry_of(id);
     (void)pthread_mutex_unlock(&table_lock);
     reply_i64(c->reply, memcmp(&found.id, &id, sizeof id) == 0 ? found.outcome : COMMIT_UNKNOWN);
+}
+
+struct cmd_spec outcome__command;
+
+void outcome__init(void)
+{
+    outcome__command = peer__derive("hello", "@OUTCOME", 2, run_outcome);
 }
 
 /* The prepared part may have a new primary too, so the request goes to its slot. */

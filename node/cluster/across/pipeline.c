@@ -116,7 +116,7 @@ static void end_claim(const struct fragment *f, struct commit_id id)
         steps__tell(f->job->client, f->node, (struct head){id, f->slot, COMMIT_ABORT, 0, 0});
 }
 
-void pipeline__release(struct proxy_client *p)
+static void release(struct proxy_client *p)
 {
     p->batch.jobs = 0;
     EACH_FRAGMENT (f, p->batch.claim)
@@ -126,7 +126,7 @@ void pipeline__release(struct proxy_client *p)
 /* Each refusal in a row sends more jobs in turn, so that clients do not keep fighting for hot keys. */
 static void give_up(struct proxy_client *p)
 {
-    pipeline__release(p);
+    release(p);
     if (p->batch.pause < JOBS_MAX) p->batch.pause = 2 * p->batch.pause + PAUSE_JOBS_MIN;
     p->batch.skips = p->batch.pause;
 }
@@ -222,7 +222,7 @@ static void renew(struct proxy_client *p)
     p->batch.renewal = NULL;
 }
 
-bool pipeline__advance(struct proxy_client *p)
+static bool advance(struct proxy_client *p)
 {
     struct proxy_job *claim = p->batch.claim, *renewal = p->batch.renewal;
     if (unlikely(renewal != NULL)) {
@@ -242,9 +242,7 @@ bool pipeline__advance(struct proxy_client *p)
         claim = p->batch.claim = NULL;
     }
     /* The answers to claims that were given up hold nothing back. */
-    if (p->conn == NULL || p->jobs == NULL ||
-        p->in_flight > (claim != NULL ? claim->count - claim->done : 0) || timer_armed(&p->retry))
-        return false;
+    if (!jobs__may_go_on(p, claim != NULL ? claim->count - claim->done : 0)) return false;
     if (unlikely(p->jobs->is_claimed) && !p->jobs->fragments->inquires) {
         begin_renewal(p);
         return false;
@@ -253,6 +251,14 @@ bool pipeline__advance(struct proxy_client *p)
     across_stats.pipeline_trips++;
     if (end != p->jobs) claim_keys(p, end);
     return end == p->jobs;
+}
+
+void pipeline__offer(struct proxy_job *j, const struct request *rq)
+{
+    static const struct batcher batcher = {advance, release};
+    j->client->batch.hooks = &batcher;
+    j->flags |= JOB_BATCHES;
+    if ((rq->spec->flags & (CMD_READONLY | CMD_FAST)) == CMD_READONLY) j->flags |= JOB_LISTS;
 }
 
 /* ---- On the owner of the keys */

@@ -216,7 +216,7 @@ static void try_until_served(struct attempt *a)
     buf_free(&ends);
 }
 
-/* A forwarded request that goes on across nodes writes on other groups, which give it no receipt. So
+/* A request from a member of 0.3 that goes on across nodes writes on other groups, which give it no receipt. So
  * the replicas must first know that it may have run. Returns false after replying an error. */
 static bool awaits_receipt(struct attempt *a)
 {
@@ -310,24 +310,9 @@ void across_start(struct conn *c, const struct request *rq)
     struct ticket ticket = receipt_ticket(c, CMD_WRITE);
     /* After a script was undone, its reply no longer rests on this node's lease. */
     if (conn_output_bytes(c) == 0) c->flags &= ~(uint32_t)CONN_COMMITS;
+    if (!conn_is_peer(c)) proxy__count(c->worker, WAY_ACROSS);
     struct attempt *a = request__take(c, rq, run);
     if (a == NULL || ticket.channel == 0) return;
     receipt_hooks.issue(ticket, shard_bit(c->worker->index), BYTES_LIT(""));
     a->has_receipt = true;
-}
-
-bool across_takes_parted(struct conn *c, const struct proxy_job *j)
-{
-    struct attempt *a = attempt__new(c, run);
-    if (a == NULL) return false;
-    struct request rq = fragment__parse(j->fragments, &a->arena);
-    rq.spec = wire__command(rq.argv, rq.argc);
-    assert(rq.spec != NULL); /* This node has admitted the command. */
-    rq.key = db_key(c->session.db, rq.argv[request_has_key(&rq) ? rq.spec->keys.first : 0]);
-    rq.access = c->session.access;
-    add_call(a, &rq, c->session.proto, NULL);
-    a->is_blocking = true;
-    a->pend = j->pend;
-    conn_wait(c, WAIT_ORDER);
-    return true;
 }

@@ -39,6 +39,8 @@ static bool begins_in_place(struct conn *c, const struct request *rq)
 {
     const struct across_conn *own = c->module[CONN_MODULE(across)];
     if (own != NULL && own->left_ticks != 0) return false;
+    /* The client's node has forwarded it by its own hint, and only that node learns how it has ended. */
+    if (conn_is_peer(c) && proxy__of(c)->peer.gives_back) return true;
     if (scripts__have_one_tag(c->worker, rq)) return true;
     uint64_t hash = hash_bytes(rq->argv[1]);
     return roamers[hash % COUNT_OF(roamers)] != hash;

@@ -813,7 +813,7 @@ static void serve(struct conn *c, const struct request *rq, struct message *m)
 enum admission across_peer_command(struct conn *c, struct request *rq)
 {
     if (rq->argc != 3 || !bytes_equal(rq->argv[0], BYTES_LIT("@PART"))) {
-        rq->spec = wake__find(rq->argv[0]);
+        rq->spec = bytes_is(rq->argv[0], "@OUTCOME") ? &outcome__command : wake__find(rq->argv[0]);
         return ADMISSION_RUN;
     }
     if (c->pends_count > 0) return conn_postpone(c, WAIT_ORDER);

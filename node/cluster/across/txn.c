@@ -43,17 +43,32 @@ void across_run_in_txn(struct conn *c, const struct request *rq)
 /* ---- A query, such as a search. The client's node runs it as outside a transaction. Each primary
  * registers it in its share, and answers with that share's documents in the index. */
 
-struct asker { /* The start of across_describe_query(). The query follows as an item. */
+struct asker { /* The start of away__query(). The query follows as an item. */
     struct topo_id node;
     struct for_conn client;
     bool reads_committed;
 };
 
+/* Returns true if the transaction may get shares on any primaries, whatever others it has. A share
+ * on a replica could not take part in the commit. */
+bool across_may_span(const struct conn *c)
+{
+    const struct worker *w = c->worker;
+    return !conn_is_peer(c) && across_is_on(c) && !w->map->unconfirmed &&
+           (txn_is_empty(c) || cluster_is_primary(w));
+}
+
+bool across_asks_shares(const struct conn *c, const struct cmd_spec *spec)
+{
+    return (c->flags & CONN_TXN) && ask_is_query(spec) && !route__covers_all_keys(spec) &&
+           across_may_span(c);
+}
+
 void across_note_query(struct conn *c, const struct request *rq)
 {
-    if (across_describe_query(c).len > 0) across__conn(c)->query.len = 0;
-    if (!proxy_asks_shares(c, rq->spec)) return;
-    struct buf *out = &across__conn(c)->query;
+    if (proxy__of(c) != NULL) proxy__of(c)->query.len = 0;
+    if (!across_asks_shares(c, rq->spec)) return;
+    struct buf *out = &proxy__client(c)->query;
     struct asker asker;
     memset(&asker, 0, sizeof asker);
     asker.node = c->worker->map->nodes[c->worker->map_me].info.id;
@@ -62,12 +77,6 @@ void across_note_query(struct conn *c, const struct request *rq)
     asker.client.index = c->index;
     buf_add(out, &asker, sizeof asker);
     wire__add_request(out, rq);
-}
-
-struct bytes across_describe_query(struct conn *c)
-{
-    const struct across_conn *own = c->module[CONN_MODULE(across)];
-    return own != NULL && (c->flags & CONN_TXN) ? buf_bytes(&own->query) : BYTES_LIT("");
 }
 
 struct search {

@@ -343,8 +343,7 @@ static bool is_carried_out(const struct tag_rules *rules)
     return tag_rules_has(rules, tag_rules_text(&order->rule)) == order->adds;
 }
 
-static const char *refusal_of_order(const struct tags *s,
-                                    struct tag_rules *next)
+static const char *refusal_of_order(const struct tags *s, struct tag_rules *next)
 {
     if (!tag_rules_change(next, tag_rules_text(&order->rule), order->adds)) return BAD_RULE;
     if (s->change.phase == PLACEMENT_IDLE) return hindrance_of(worker_self()->map);
@@ -359,7 +358,7 @@ static void plan_order(struct plan *p)
     struct tag_rules next = e->s.wanted;
     if (order == NULL || is_carried_out(&e->s.wanted)) return;
     struct bytes rule = tag_rules_text(&order->rule);
-    const char *error = refusal_of_order( &e->s, &next);
+    const char *error = refusal_of_order(&e->s, &next);
     if (error == NULL && order->watch_ms > 0 &&
         (!tags__agent_may_try(&e->s, rule) || !tag_rules_change(&e->s.tried, rule, true)))
         error = "ERR The agent leaves this rule alone";

@@ -3,7 +3,6 @@
  * place, go_on(), at the start of an event-loop iteration. */
 #include "node/cluster/proxy/proxy_priv.h"
 #include "node/data/replication/group/receipts.h"
-#include "node/requests/txn/txn.h"
 #include "shard/exec/engines.h"
 
 /* The longest that a reply waits for later replies of its pipeline, to share one send. */
@@ -60,6 +59,7 @@ struct proxy_client *proxy__client(struct conn *c)
                                .linger.fire = on_linger,
                                .txn_places.tag = MEM_CONN,
                                .written.tag = MEM_CONN,
+                               .query.tag = MEM_CONN,
                                .watch = {.keys = NOWHERE, .list.tag = MEM_CONN}};
     c->module[CONN_MODULE(proxy)] = p;
     return p;
@@ -80,6 +80,22 @@ void proxy__forget(struct conn *c)
     c->module[CONN_MODULE(proxy)] = NULL;
     p->conn = NULL;
     proxy__wake(p);
+}
+
+void transaction__unwatch(struct conn *c)
+{
+    struct proxy_client *p = proxy__of(c);
+    if (p == NULL) return;
+    p->watch.keys = NOWHERE;
+    p->watch.is_wide = false;
+    if (p->watch.list.cap > 0) buf_free(&p->watch.list);
+}
+
+bool proxy_watches(const struct conn *c)
+{
+    const struct proxy_client *p = proxy__of(c);
+    return multi_watched(c) > 0 ||
+           (p != NULL && (p->watch.is_wide || p->watch.keys.slot != NO_SLOT));
 }
 
 static void go_on(struct worker *w)
@@ -104,6 +120,7 @@ static void go_on(struct worker *w)
         timer_cancel(w->shard.reactor.timers, &p->linger);
         peer__forget_id(p);
         buf_free(&p->txn_places);
+        buf_free(&p->query);
         buf_free(&p->written);
         buf_free(&p->watch.list);
         mem_free(MEM_CONN, p, sizeof *p);
@@ -135,8 +152,6 @@ static bool init(void)
 {
     peer__init();
     receipt_hooks = (struct receipt_hooks){inquiry__ticket_of, receipts_issue};
-    cluster_proxy = (struct cluster_proxy){route__takes_request, route__takes_blocked,
-                                           txn_reply_not_here, txn_fence};
     engine_set_ask(proxy_ask);
     return true;
 }
@@ -174,8 +189,6 @@ const struct worker_module proxy_module = {.state_bytes = sizeof(struct proxy_wo
                                            .conn_closed = proxy__forget,
                                            .close = close_module,
                                            .init = init,
-                                           .admit[ADMIT_UNKNOWN] = proxy_peer_command,
-                                           .admit[ADMIT_ROUTE] = proxy_admit,
                                            .conn_opened = proxy_accepted,
                                            .conn_describe = describe};
 
@@ -183,7 +196,6 @@ const struct one_address_hooks one_address = {.searches_other_nodes = proxy_sear
                                               .is_asked_for = proxy_is_asked_for,
                                               .is_standalone = proxy_is_standalone,
                                               .refuses_call = proxy_refuses_call,
-                                              .asks_shares = proxy_asks_shares,
                                               .client_id = proxy_client_id,
                                               .shows_blocked = proxy_shows_blocked,
                                               .watches = proxy_watches,

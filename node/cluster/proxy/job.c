@@ -391,12 +391,22 @@ static bool has_not_run(const struct fragment *f)
            bytes_begins(reply, "-TRYAGAIN Multiple keys request");
 }
 
-/* Returns true if a slot move has parted keys that this node's map still had on one primary. */
-static bool was_parted(const struct fragment *f)
+/* Returns true if the request has not run because it needs other nodes than this node's map says. */
+static bool needs_others(const struct fragment *f)
 {
     const struct conn *c = f->job->client->conn;
-    return unlikely(f->reply.data[0] == '-') && f->several && !(f->job->flags & JOB_IN_TXN) &&
-           reply_is(&f->reply, "-" CROSS_SLOT_ERROR) && c != NULL && across.is_on(c);
+    if (likely(f->reply.data[0] != '-') || (f->job->flags & JOB_IN_TXN) || c == NULL) return false;
+    return reply_is(&f->reply, "-" RESEND_ACROSS_ERROR) ||
+           (f->several && reply_is(&f->reply, "-" CROSS_SLOT_ERROR) && proxy_is_one_address(c) &&
+            cluster_crosses_slots());
+}
+
+/* The request goes to this node itself, which coordinates it (node/cluster/ways/peer.c). */
+static void take_back(struct proxy_job *j)
+{
+    assert(j->count == 1 && !j->is_claimed && !j->fragments->inquires);
+    j->flags = (j->flags & ~(uint32_t)JOB_PIPELINED) | JOB_TAKEN_BACK;
+    proxy__count(j->client->worker, WAY_TAKEN_BACK);
 }
 
 /* Handles a successor's answer. Returns true if that was the reply of the request itself. */
@@ -446,18 +456,17 @@ void fragment__answered(struct fragment *f)
         (fence_was_up(f->job->client->worker) ||
          fence_is_redirect(f->job->map, buf_bytes(&f->reply))))
         fence_follow_redirect(buf_bytes(&f->reply), &f->slot, &f->several);
-    if (!has_not_run(f)) {
-        if (was_parted(f)) {
-            set_error(f, "TRYAGAIN", "cannot run this command while its slots are moving");
-            f->job->flags |= JOB_PARTED;
-        }
+    bool is_parted = needs_others(f);
+    if (!is_parted && !has_not_run(f)) {
         f->job->client->waited_ms = 0;
         finish(f);
         return;
     }
+    f->job->flags &= ~(uint32_t)JOB_TAKEN_BACK;
+    if (is_parted && (f->job->flags & JOB_HAS_RECEIPT) && f->job->split == NULL) take_back(f->job);
     f->asking = is_redirect(f, "ASK");
     set_error(f, "TRYAGAIN", "cannot run this command while its slots are moving");
-    retry(f);
+    (is_parted && f->job->watches ? finish : retry)(f);
 }
 
 /* ---- Choosing each fragment's node and sending it. */
@@ -545,6 +554,8 @@ static void send_fragment(struct fragment *f)
     if (unlikely(f->job->flags & JOB_NEARBY) && group != SLOTMAP_NONE)
         index =
             (f->job->scatter != NULL ? drawn_member : nearest_member)(f->job, &m->groups[group]);
+    bool is_own = f->job->flags & JOB_TAKEN_BACK;
+    if (unlikely(is_own)) index = f->job->client->worker->map_me;
     if (group != SLOTMAP_NONE) f->node = m->nodes[index].info.id;
     f->job->client->unsent--;
     f->reply.len = 0;
@@ -565,7 +576,7 @@ static void send_fragment(struct fragment *f)
     } else if (is_unreachable(f, index)) {
         fragment__not_delivered(f);
     } else {
-        upstream__send(f, inquiry__has_successor(m, m->nodes[index].group));
+        upstream__send(f, !is_own && inquiry__has_successor(m, m->nodes[index].group));
     }
 }
 
@@ -723,9 +734,6 @@ static void answer_merged(struct conn *c, struct proxy_job *j)
 static void answer(struct conn *c, struct proxy_job *j)
 {
     assert(j->deliver == NULL && j->done == j->count);
-    if ((j->flags & (JOB_PARTED | JOB_BLOCKS | JOB_UNBLOCKED)) == (JOB_PARTED | JOB_BLOCKS) &&
-        across.takes_parted(c, j))
-        return;
     if (unlikely(j->watches) && job__error(j).len > 0) multi_note_refused_watch(c);
     if (j->count == 1 && j->merge == replies__first) {
         struct fragment *f = j->fragments;
@@ -779,6 +787,11 @@ static void pass_on(struct conn *c, const struct proxy_job *j)
     f->reply.len = f->merged = 1;
 }
 
+bool jobs__may_go_on(const struct proxy_client *p, uint32_t ignored)
+{
+    return p->conn != NULL && p->jobs != NULL && p->in_flight <= ignored && !timer_armed(&p->retry);
+}
+
 void jobs__advance(struct proxy_client *p)
 {
     assert(worker_is_self(p->worker));
@@ -792,7 +805,7 @@ void jobs__advance(struct proxy_client *p)
         p->jobs = j->next;
         p->oldest = (struct job_age){0};
         p->batch.skips -= p->batch.skips > 0;
-        if (j->is_claimed && p->conn != NULL && --p->batch.jobs == 0) pipeline__release(p);
+        if (j->is_claimed && p->conn != NULL && --p->batch.jobs == 0) p->batch.hooks->release(p);
         if ((p->jobs_bytes -= j->bytes) == 0) p->waited_ms = 0;
         if (unlikely(j->deliver != NULL))
             j->deliver(j);
@@ -801,7 +814,7 @@ void jobs__advance(struct proxy_client *p)
         job__free(j);
     }
     if (p->jobs != NULL && p->conn != NULL) pass_on(p->conn, p->jobs);
-    if ((p->jobs != NULL || unlikely(p->batch.claim != NULL)) && pipeline__advance(p)) send_run(p);
+    if (p->batch.hooks != NULL ? p->batch.hooks->advance(p) : jobs__may_go_on(p, 0)) send_run(p);
 }
 
 /* A client no longer waits once its reply is being passed on, so no message may be sent at once. */

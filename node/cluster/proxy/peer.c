@@ -115,6 +115,10 @@ enum session_option {
     OPTION_PUBLISHES = 1 << 18, /* The client's node takes its messages back. */
     OPTION_READONLY = 1 << 19,
     OPTION_STANDALONE = 1 << 20, /* The client's address passes for one Redis. */
+    /* The client's node takes back a request that needs other nodes. A member of 0.3 does not. */
+    OPTION_TAKES_BACK = 1 << 21,
+    OPTION_COORDINATES =
+        1 << 22, /* The request has been taken back, and this is the client's node. */
 };
 
 static uint32_t options_of(const struct proxy_job *j)
@@ -122,7 +126,9 @@ static uint32_t options_of(const struct proxy_job *j)
     const struct conn *c = j->client->conn;
     uint32_t access = ACCESS_NO_TOUCH | (j->flags & JOB_ONE_NODE_EACH ? 0 : ACCESS_ONE_ADDRESS);
     uint32_t options = (c->session.access & access) | (uint32_t)c->session.db << 8 |
-                       (uint32_t)c->session.trigger_depth << 24 | OPTION_PUBLISHES;
+                       (uint32_t)c->session.trigger_depth << 24 | OPTION_PUBLISHES |
+                       OPTION_TAKES_BACK;
+    if (j->flags & JOB_TAKEN_BACK) options |= OPTION_COORDINATES;
     if (proxy_is_standalone(c)) options |= OPTION_STANDALONE;
     if (j->client->listens) options |= OPTION_LISTENS;
     if (j->flags & JOB_NEARBY) options |= OPTION_READONLY;
@@ -250,6 +256,8 @@ static void run_session(struct call *call)
     if (options & OPTION_PUBLISHES) c->flags |= CONN_RETURNS_MESSAGES;
     c->session.readonly = (options & OPTION_READONLY) != 0;
     p->peer.is_standalone = (options & OPTION_STANDALONE) != 0;
+    p->peer.gives_back = (options & OPTION_TAKES_BACK) != 0;
+    p->peer.coordinates = (options & OPTION_COORDINATES) != 0;
     listeners__set_peer(p, options & OPTION_LISTENS);
     tracking_set_keeps(c, !(options & OPTION_UNTRACKED));
     c->session.user = ACL_PEER;
@@ -297,7 +305,7 @@ bool peer__admits(struct conn *c, const struct request *rq)
 
 /* ---- Internal commands, which only other nodes may send. */
 
-static struct cmd_spec commands[24], scope_command;
+static struct cmd_spec commands[24];
 
 static void run_unwatch(struct call *call)
 {
@@ -329,7 +337,7 @@ static void run_pass(struct call *call)
 
 /* Builds the command spec of an internal command, which is admitted and counted like the public
  * command `like`. */
-static struct cmd_spec derive(const char *like, const char *name, int16_t arity, cmd_run_conn *run)
+struct cmd_spec peer__derive(const char *like, const char *name, int16_t arity, cmd_run_conn *run)
 {
     const struct cmd_spec *model = commands_by_own_name(like);
     /* This program was built without the engine that has that command. */
@@ -346,59 +354,45 @@ static struct cmd_spec derive(const char *like, const char *name, int16_t arity,
 
 void peer__init(void)
 {
-    struct cmd_spec dbsize = derive("dbsize", "@DBSIZE", 1, NULL);
+    struct cmd_spec dbsize = peer__derive("dbsize", "@DBSIZE", 1, NULL);
     dbsize.spread = SPREAD_EVERY_SUM;
     dbsize.run = foreign__run_dbsize;
     const struct cmd_spec all[] = {
-        derive("hello", "@SESSION", -7, run_session),
-        derive("hello", "@CALLER", 4, run_caller),
-        derive("hello", "@RESUME", 1, run_resume),
-        derive("hello", "@UNWATCH", 1, run_unwatch),
-        derive("hello", "@TRACK", -3, tracking_run_for_peer),
-        derive("hello", "@LEARN", 2, run_learn),
-        derive("hello", "@TXN", -1, commands_by_own_name("txn.begin")->run_conn),
-        derive("hello", "@JOIN", -1, run_join),
-        derive("hello", "@ABORT", 1, run_abort),
-        derive("hello", "@PASS", 1, run_pass),
-        derive("hello", "@FLUSHED", 2, catalog_run_flushed),
-        derive("hello", "@AUDIENCE", 3, channel_run_audience),
-        derive("hello", "@PATTERNS", 1, channel_run_patterns),
-        derive("hello", "@TICKET", 2, inquiry__run_ticket),
-        derive("hello", "@RECEIPT", -1, inquiry__run_receipt),
-        derive("hello", "@NOP", 1, commands_by_own_name("ping")->run_conn),
-        derive("hello", "@OUTCOME", 2, across.run_outcome),
-        derive("hello", "@ASKING", 1, commands_by_own_name("asking")->run_conn),
+        peer__derive("hello", "@SESSION", -7, run_session),
+        peer__derive("hello", "@CALLER", 4, run_caller),
+        peer__derive("hello", "@RESUME", 1, run_resume),
+        peer__derive("hello", "@UNWATCH", 1, run_unwatch),
+        peer__derive("hello", "@TRACK", -3, tracking_run_for_peer),
+        peer__derive("hello", "@LEARN", 2, run_learn),
+        peer__derive("hello", "@TXN", -1, commands_by_own_name("txn.begin")->run_conn),
+        peer__derive("hello", "@JOIN", -1, run_join),
+        peer__derive("hello", "@ABORT", 1, run_abort),
+        peer__derive("hello", "@PASS", 1, run_pass),
+        peer__derive("hello", "@FLUSHED", 2, catalog_run_flushed),
+        peer__derive("hello", "@AUDIENCE", 3, channel_run_audience),
+        peer__derive("hello", "@PATTERNS", 1, channel_run_patterns),
+        peer__derive("hello", "@TICKET", 2, inquiry__run_ticket),
+        peer__derive("hello", "@RECEIPT", -1, inquiry__run_receipt),
+        peer__derive("hello", "@NOP", 1, commands_by_own_name("ping")->run_conn),
+        peer__derive("hello", "@SCOPE", 2, scope__run),
+        peer__derive("hello", "@ASKING", 1, commands_by_own_name("asking")->run_conn),
         dbsize,
-        derive("ft.search", "@ASK", 2, scatter__answer),
-        derive("ft.search", "@ASKONE", 2, scatter__answer_alone),
-        derive("ft.search", "@LINKS", 2, scatter__answer),
-        derive("temporal.snapshot_at", "@CLOCK", 2, scatter__answer),
-        derive("ts.mget", "@SERIES", 2, scatter__answer)};
+        peer__derive("ft.search", "@ASK", 2, scatter__answer),
+        peer__derive("ft.search", "@ASKONE", 2, scatter__answer_alone),
+        peer__derive("ft.search", "@LINKS", 2, scatter__answer),
+        peer__derive("temporal.snapshot_at", "@CLOCK", 2, scatter__answer),
+        peer__derive("ts.mget", "@SERIES", 2, scatter__answer)};
     static_assert(sizeof all == sizeof commands, "one place for each command");
     memcpy(commands, all, sizeof all);
     mux_hooks = (struct mux_hooks){upstream__hear, upstream__lose, begin,
                                    note_input,     unblock,        peer__find_payer};
     workspace_foreign_slots = foreign__slots_of;
-    scope_command = derive("hello", "@SCOPE", 2, scope__run);
 }
 
-enum admission proxy_peer_command(struct conn *c, struct request *rq)
+const struct cmd_spec *peer__command(struct bytes name)
 {
-    if ((c->flags & (CONN_ADMIN_PORT | CONN_MULTI)) == CONN_ADMIN_PORT && c->worker->map != NULL &&
-        bytes_is(rq->argv[0], "@SCOPE")) {
-        rq->spec = &scope_command;
-        return ADMISSION_RUN;
-    }
-    if (!conn_is_peer(c) || (c->flags & CONN_MULTI)) {
-        (void)catalog_own_command(c, rq);
-        return ADMISSION_RUN;
-    }
-    if (bytes_equal(rq->argv[0], BYTES_LIT("@PART"))) return across.peer_command(c, rq);
     for (uint32_t i = 0; i < COUNT_OF(commands); i++)
-        if (commands[i].name != NULL && bytes_equal(rq->argv[0], bytes_of(commands[i].name)))
-            rq->spec = &commands[i];
-    if (rq->spec == NULL) return across.peer_command(c, rq);
-    if (rq->argc != 3 || !ask_is_query(rq->spec)) return ADMISSION_RUN;
-    if (proxy__of(c)->peer.lacks_user && !peer__admits(c, rq)) return ADMISSION_TAKEN;
-    return across.ask_in_txn(c, rq);
+        if (commands[i].name != NULL && bytes_equal(name, bytes_of(commands[i].name)))
+            return &commands[i];
+    return NULL;
 }

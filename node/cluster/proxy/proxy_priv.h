@@ -22,6 +22,23 @@ enum proxy_verdict {
     PROXY_TAKEN, /* The request was forwarded, refused or postponed. */
 };
 
+enum way {                /* How a request runs (node/cluster/ways). INFO counts each. */
+           WAY_HERE,      /* This node has its keys. */
+           WAY_FORWARDED, /* It goes whole to one primary. */
+           WAY_SPLIT,     /* Each primary gets its keys, and it is not atomic. */
+           WAY_PRIMARIES, /* It goes to all primaries, and their replies are merged. */
+           WAY_ACROSS,    /* This node commits it as a transaction across nodes. */
+           /* What can become of a forwarded request: in its pipeline's batch it is read and validated, or runs
+     * under a claim. Or it needs other nodes after all. */
+           WAY_PIPELINE_READ,
+           WAY_PIPELINE_CLAIMED,
+           WAY_TAKEN_BACK,
+           WAY_NONE, /* It is refused. */
+};
+
+#define FLUSH_ALONE                                                                                \
+    "ERR In a cluster, a flush inside a script or MULTI cannot drop the indexes. Send it by "      \
+    "itself"
 #define NO_SLOT 0xffffu
 #define CROSS_SLOT_ERROR "CROSSSLOT Keys in request don't hash to the same slot"
 #define NOT_IN_MULTI                                                                               \
@@ -31,6 +48,7 @@ enum proxy_verdict {
 /* Only other nodes see this error, never clients. It means "safe to retry". */
 #define RESEND_ERROR "RESEND not run"
 #define RESEND_USER_ERROR RESEND_ERROR ": unknown user"
+#define RESEND_ACROSS_ERROR RESEND_ERROR ": it needs other nodes"
 #define RESEND_SEAT_ERROR RESEND_ERROR ": too many connections"
 
 /* The slots of the keys of a request or transaction. Initialize it to NOWHERE. */
@@ -107,7 +125,8 @@ enum job_flag {
     /* If the request writes, it leaves a receipt (node/requests/dispatch/receipt.h). Each of its commands must
      * have a reply. */
     JOB_HAS_RECEIPT = 1 << 19,
-    JOB_PARTED = 1 << 20,    /* The request has not run, because a slot move has parted its keys. */
+    JOB_TAKEN_BACK =
+        1 << 20, /* The request needs several nodes after all, so this one commits it. */
     JOB_UNTRACKED = 1 << 21, /* The client tracks keys, but will not cache this reply. */
     JOB_WRITES = 1 << 22,
     JOB_ASKS = 1 << 23,      /* Its owner is a struct everywhere. */
@@ -215,6 +234,14 @@ struct txn_place { /* A node that has a share of a client's TXN. */
     bool has_joined; /* The share began with @JOIN, so the client's node has kept its messages. */
 };
 
+struct proxy_client;
+struct
+    batcher { /* What sends a client's jobs once one of them may join a batch (across/pipeline.c). */
+    /* Begins or continues a batch. Returns true if the oldest jobs are now to be sent in turn instead. */
+    bool (*advance)(struct proxy_client *p);
+    void (*release)(struct proxy_client *p); /* The last job of the batch has its reply. */
+};
+
 struct proxy_client {
     struct worker *worker;
     /* NULL once closed; the struct is then freed in the next event-loop iteration. */
@@ -252,6 +279,7 @@ struct proxy_client {
         bool met_bad_way;
     } oldest;
     struct { /* The first jobs of the queue, if they run as a batch (across/pipeline.c). */
+        const struct batcher *hooks;
         uint32_t jobs;
         struct proxy_job *claim;   /* It claims their keys, and is not in the queue. */
         struct proxy_job *renewal; /* The same for a job that has lost its claim, or NULL. */
@@ -272,13 +300,15 @@ struct proxy_client {
     } watch;
     /* The other nodes on which the client's TXN runs. Each entry is a struct txn_place. */
     struct buf txn_places;
+    struct buf query; /* See away__query(). */
     struct { /* State for a connection over which another node forwards a client's requests. */
         struct caller_id { /* A place in the list of peer.c, if `client` is not 0. */
             uint64_t own, client;
             struct caller_id *next, **from;
         } id;
         bool fenced, lacks_user, listens, is_standalone;
-        bool has_foreign_keys; /* A queued command has a key of another group. */
+        bool gives_back, coordinates; /* See enum session_option. */
+        bool has_foreign_keys;        /* A queued command has a key of another group. */
         /* CLIENT UNBLOCK has arrived, and the request that it is for has yet to block. */
         bool unblocks, unblocks_by_error;
         /* The checksum of the slot assignment (peer__layout()) that requests require, or 0 for
@@ -296,6 +326,7 @@ struct proxy_worker {
     struct proxy_job *spare_jobs;
     uint32_t spare_jobs_count;
     uint64_t upstreams;
+    uint ways[WAY_NONE];
     struct buf scratch;
     uint16_t *split_table; /* The piece of each slot or group, while a command is split. */
 };
@@ -304,6 +335,11 @@ struct proxy_worker {
 static inline struct proxy_client *proxy__of(const struct conn *c)
 {
     return c->module[CONN_MODULE(proxy)];
+}
+
+static inline void proxy__count(struct worker *w, enum way way)
+{
+    stat_bump(&((struct proxy_worker *)module_state(w, proxy))->ways[way], 1);
 }
 
 #define SPLIT_TABLE_BYTES (SLOT_COUNT * sizeof(uint16_t))
@@ -316,7 +352,8 @@ static inline struct proxy_client *proxy__of(const struct conn *c)
 /* ---- The proxy state of a connection (client.c). */
 /* Returns the connection's proxy state, creating it on first use. */
 struct proxy_client *proxy__client(struct conn *c);
-void proxy__forget(struct conn *c); /* Ends that state, when the connection closes. */
+void transaction__unwatch(struct conn *c); /* Forgets the watches that it has on other nodes. */
+void proxy__forget(struct conn *c);        /* Ends that state, when the connection closes. */
 /* Notes that the client has written to that group. */
 void proxy__note_write(struct proxy_client *p, struct topo_id group);
 /* Schedules the client for the next event-loop iteration. */
@@ -351,6 +388,8 @@ void job__free(struct proxy_job *j);
 void jobs__free_spares(struct worker *w);
 /* Returns the job's error in RESP, or empty bytes if there is none. */
 struct bytes job__error(const struct proxy_job *j);
+/* Returns true if the oldest job is due to be sent. So many fragments in flight do not count. */
+bool jobs__may_go_on(const struct proxy_client *p, uint32_t ignored);
 void jobs__advance(struct proxy_client *p);
 void jobs__limit_bad_way(struct proxy_client *p); /* Call it once a second. */
 void fragment__add_command(struct fragment *f, const struct bytes *argv, uint32_t argc);
@@ -363,15 +402,6 @@ struct request fragment__parse(const struct fragment *f, struct arena *arena);
 void fragment__answered(struct fragment *f);
 void fragment__not_delivered(struct fragment *f);
 void fragment__outcome_unknown(struct fragment *f);
-
-/* ---- Pipelines that run as batches (across/pipeline.c). */
-bool pipeline__takes(const struct conn *c, const struct request *rq);
-/* Begins or continues a batch. Returns true if the oldest jobs are now to be sent in turn instead. */
-bool pipeline__advance(struct proxy_client *p);
-void pipeline__release(struct proxy_client *p);
-bool pipeline__has_claim(const struct conn *c,
-                         const struct request *rq); /* For a peer's request. */
-admit_step pipeline__admit; /* Runs a peer's admitted request, if that belongs to a batch. */
 
 /* ---- A client's channels to other nodes (upstream.c). */
 struct upstream *upstream__find(const struct proxy_client *p, struct topo_id id);
@@ -407,6 +437,8 @@ cmd_run_conn inquiry__run_ticket, inquiry__run_receipt;
 
 /* ---- Serving requests that other nodes forward here (peer.c). */
 void peer__init(void);
+const struct cmd_spec *peer__command(struct bytes name); /* Finds an internal command. */
+struct cmd_spec peer__derive(const char *like, const char *name, int16_t arity, cmd_run_conn *run);
 void peer__try_unblock(struct proxy_client *p);
 void peer__forget_id(struct proxy_client *p);
 /* Writes the commands that make u's peer stand in for the job's client, unless it does already. */
@@ -419,7 +451,7 @@ bool peer__admits(struct conn *c, const struct request *rq);
 /* Returns the layout: a checksum of which primary owns which slots. */
 uint64_t peer__layout(const struct slotmap *m);
 
-/* ---- Deciding whether a request runs here or is forwarded (route.c). */
+/* ---- Where a request's keys are, and when it may start (route.c). */
 #define EACH_OWNER(g, m) /* Runs the next statement for each group that has slots. */              \
     for (const struct slotmap_group *g = (m)->groups; g < (m)->groups + (m)->groups_count; g++)    \
         if (g->slots_count > 0)
@@ -439,6 +471,8 @@ bool route__is_one_group(const struct slotmap *m); /* True if one group has all 
 bool route__is_proxied(const struct conn *c, const struct request *rq);
 /* After READONLY: returns true if the replica of another node may answer c. */
 bool route__may_use_replica(const struct conn *c);
+bool route__has_ruled_key(struct worker *w, const struct request *rq);
+bool route__flushes_first_db(const struct request *rq, uint8_t db);
 bool route__is_one_address(const struct conn *c);
 /* Sets or clears the connection's ACCESS_ONE_ADDRESS bit. */
 void route__note_address(struct conn *c);
@@ -462,9 +496,6 @@ static inline bool route__may_change(const struct cmd_spec *spec) /* False only 
 }
 /* Returns true if all the client's requests are answered, and only a commit is yet to be applied. */
 bool route__only_applies(const struct conn *c);
-/* The next functions implement struct cluster_proxy. */
-bool route__takes_request(struct conn *c, const struct request *rq);
-bool route__takes_blocked(struct conn *c);
 /* Lets a request run on this node, but only after the client's forwarded requests have finished. */
 enum proxy_verdict route__after_jobs(struct conn *c, const struct request *rq);
 bool route__may_overlap(const struct conn *c);
@@ -481,18 +512,22 @@ cmd_run_conn scope__run;
 bool scope__forwards(const struct conn *c, const struct request *rq);
 enum proxy_verdict scope__to_node(struct conn *c, const struct request *rq);
 
-/* ---- Forwarding WATCH and EXEC (transaction.c). */
-enum proxy_verdict transaction__watch(struct conn *c, const struct request *rq);
-/* Unless `may_stay`, a transaction with keys is forwarded even if a replica could serve it. */
-enum proxy_verdict transaction__exec(struct conn *c, const struct request *rq, bool may_stay);
-/* Takes a peer's EXEC if a slot move has parted its keys. */
-enum proxy_verdict transaction__exec_parted(struct conn *c, const struct request *rq);
-/* Turns the error with which another node has refused a queued command into the error of EXEC. */
-void transaction__explain(struct buf *reply);
-void transaction__unwatch(struct conn *c);
-
-/* ---- Forwarding a TXN to another node (away.c). */
-enum proxy_verdict away__route(struct conn *c, const struct request *rq);
+/* ---- The shares of a TXN on other nodes (away.c). */
+static inline struct txn_place *away__places(const struct proxy_client *p)
+{
+    return (struct txn_place *)(void *)p->txn_places.data;
+}
+static inline size_t away__count(const struct proxy_client *p)
+{
+    return p != NULL ? p->txn_places.len / sizeof(struct txn_place) : 0;
+}
+/* Returns the argument with which @ASK and its like tell the primaries about the running query of
+ * c's TXN, or nothing. */
+static inline struct bytes away__query(const struct conn *c)
+{
+    return proxy__of(c) != NULL && (c->flags & CONN_TXN) ? buf_bytes(&proxy__of(c)->query)
+                                                         : BYTES_LIT("");
+}
 struct txn_place *away__find(const struct proxy_client *p, struct topo_id id); /* May be NULL. */
 
 /* Gives c's TXN a share on that node, unless it has one. Returns NULL for this node. */
@@ -506,7 +541,7 @@ void listeners__cron(struct conn *c);
 void listeners__follow_map(struct worker *w);
 
 /* ---- SCAN over all primaries (scan.c). */
-enum proxy_verdict cluster_scan__route(struct conn *c, const struct request *rq);
+enum proxy_verdict cluster_scan__start(struct conn *c, const struct request *rq);
 struct scan_step {      /* One call of a SCAN, which goes to one group. */
     uint64_t cursor;    /* The client's cursor, or that of the start if it is outdated. */
     uint16_t slot;      /* A slot of the group. */
@@ -542,6 +577,9 @@ void split__start(struct conn *c, const struct request *rq);
  * flight. */
 void split__again(struct proxy_job *j);
 
+/* Turns the error with which another node has refused a queued command into the error of EXEC. */
+void transaction__explain(struct buf *reply);
+
 /* ---- Parsing and merging the replies of other nodes (replies.c). */
 #define MALFORMED_ERROR                                                                            \
     "-ERR Another node sent a reply of an unexpected form, so the outcome of this command is "     \
@@ -574,9 +612,6 @@ cmd_run_conn scatter__answer, scatter__answer_alone;
 void scatter__note_time(const struct fragment *f); /* Call it when f has its reply. */
 
 /* ---- Hooks that client.c registers. */
-admit_step proxy_admit; /* The ADMIT_ROUTE stage of admission. */
-/* The ADMIT_UNKNOWN stage: resolves the commands that only other nodes may send. */
-admit_step proxy_peer_command;
 /* Returns true if `c` waits in a forwarded blocking command. */
 bool proxy_blocks(const struct conn *c);
 void proxy_accepted(struct conn *c);
@@ -593,7 +628,6 @@ bool proxy_searches_other_nodes(const struct worker *w);
 bool proxy_is_asked_for(const struct conn *c);
 bool proxy_is_standalone(const struct conn *c);
 const char *proxy_refuses_call(const struct worker *w, const struct request *rq);
-bool proxy_asks_shares(const struct conn *c, const struct cmd_spec *spec);
 uint64_t proxy_client_id(uint64_t conn_id);
 bool proxy_shows_blocked(const struct conn *c);
 bool proxy_watches(const struct conn *c);

@@ -209,6 +209,19 @@ void replies__ranges(struct proxy_job *j, struct reply *r)
     mem_free(MEM_REPLY, has, SLOT_COUNT + 1);
 }
 
+void transaction__explain(struct buf *reply)
+{
+    static const char *const codes[] = {"-OOM ", "-NOREPLICAS ", "-MISCONF ", "-READONLY "};
+    struct buf whole = {.tag = reply->tag};
+    for (size_t i = 0; i < COUNT_OF(codes) && whole.len == 0; i++)
+        if (reply_is(reply, codes[i]))
+            buf_addf(&whole, DISCARDED_BECAUSE "%.*s", (int)reply->len - 1,
+                     (const char *)reply->data + 1);
+    if (whole.len == 0) return;
+    buf_free(reply);
+    *reply = whole;
+}
+
 /* ---- Merging replies that are lists of keys. */
 
 /* Returns true if a key of `slot` that node `id` reported should be listed. During an atomic

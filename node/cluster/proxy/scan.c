@@ -76,15 +76,13 @@ const char *cluster_scan__step(const struct slotmap *m, const struct request *rq
     return NULL;
 }
 
-enum proxy_verdict cluster_scan__route(struct conn *c, const struct request *rq)
+enum proxy_verdict cluster_scan__start(struct conn *c, const struct request *rq)
 {
     struct scan_step step;
-    if (c->flags & CONN_MULTI)
-        return across.is_on(c) && across.covers(c, rq) ? PROXY_QUEUE
-                                                       : route__refuse(c, rq, NOT_IN_MULTI);
     const char *error = cluster_scan__step(c->worker->map, rq, &c->worker->args, &step);
     if (error != NULL) return route__refuse(c, rq, error);
     if (!route__may_start(c, rq, false)) return PROXY_TAKEN;
+    proxy__count(c->worker, WAY_PRIMARIES);
     struct proxy_job *j = job__new(c, JOB_SAME_LAYOUT | JOB_MAY_FAIL, replies__scan);
     j->cursor = step.cursor;
     fragment__add_command(job__add(j, (struct whereabouts){.slot = step.slot}), step.argv,

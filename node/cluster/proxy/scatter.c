@@ -305,7 +305,7 @@ void proxy_ask(struct call *c, const struct engine *engine, struct bytes questio
         dispatch_ask_engines(c, engine, question, join, arg, foreign_for(conn));
         return;
     }
-    bool is_in_txn = across.describe_query(conn).len > 0;
+    bool is_in_txn = away__query(conn).len > 0;
     struct ask_reach reach =
         conn->flags & CONN_TXN ? (struct ask_reach){0} : reach_of(w, engine, question);
     struct scatter *s = mem_alloc(MEM_REPLY, sizeof *s);
@@ -316,7 +316,7 @@ void proxy_ask(struct call *c, const struct engine *engine, struct bytes questio
                           .spreads = reach.spares_primaries && conn->session.readonly &&
                                      route__may_use_replica(conn)};
     const struct bytes argv[] = {bytes_of(s->slot != NO_SLOT ? ASK_ONE : scattered[which].command),
-                                 question, across.describe_query(conn)};
+                                 question, away__query(conn)};
     if (is_in_txn && !txn_reads_committed(conn)) join_all(conn);
     ask_nodes(c, s, argv, 2u + is_in_txn);
 }

@@ -82,6 +82,7 @@ void split__start(struct conn *c, const struct request *rq)
     struct pieces all = split__deal(w, by_group ? w->map : NULL, rq, &w->args);
     struct proxy_job *j =
         job__new(c, JOB_HAS_RECEIPT | job__flags_of_merged(rq->spec), split__merge_of(rq->spec));
+    proxy__count(w, WAY_SPLIT);
     size_t bytes = all.keys * sizeof *all.of_key;
     j->split = rq->spec;
     j->keys = all.keys;

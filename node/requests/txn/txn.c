@@ -475,7 +475,7 @@ static bool run_admitted(struct transaction *t, struct request *rq, enum cmd_txn
         if (rq->spec->spread == SPREAD_SCRIPT)
             step.shards |= links_of_keys(rq->spec, rq->argv, rq->argc, &t->worker->args);
     } else if (rule != IN_TXN_MESSAGE) {
-        if (one_address.asks_shares(t->conn, rq->spec)) return true;
+        if (across.asks_shares(t->conn, rq->spec)) return true;
         if (!watch(t, rq) || searches_draft(t, rq)) return false;
         if (rule != IN_TXN_LISTING || t->draft.written == 0) return true;
         step = (struct step){.run = listing_step, .shards = UINT64_MAX >> (64 - node.shards)};

@@ -1,12 +1,11 @@
-/* node/cluster/proxy/transaction.c: forwards transactions, on the client's worker. MULTI queues commands
+/* node/cluster/ways/exec.c: forwards transactions, on the client's worker. MULTI queues commands
  * on the client's node, and EXEC sends the data commands to the primary of their keys. The others,
  * such as PUBLISH, then run here, as they run after the data commands on one node. WATCH is forwarded
  * at once. If its connection is lost or a slot moves, EXEC replies as if a watched key had
  * changed. */
 #include "node/access/workspace/workspace.h"
-#include "node/cluster/member/fence.h"
 #include "node/cluster/placement/families.h"
-#include "node/cluster/proxy/proxy_priv.h"
+#include "node/cluster/ways/ways_priv.h"
 #include "node/requests/dispatch/ask_held.h"
 #include "node/requests/dispatch/forward.h"
 #include "shard/script/script.h"
@@ -14,15 +13,6 @@
 /* A tag that matches no channel, so that EXEC finds the WATCH lost. */
 #define WATCH_LOST UINT64_MAX
 #define NO_SEARCHES "its keys are on other nodes, so it cannot hold searches"
-
-void transaction__unwatch(struct conn *c)
-{
-    struct proxy_client *p = proxy__of(c);
-    if (p == NULL) return;
-    p->watch.keys = NOWHERE;
-    p->watch.is_wide = false;
-    if (p->watch.list.cap > 0) buf_free(&p->watch.list);
-}
 
 static bool watches_widely(const struct conn *c)
 {
@@ -32,11 +22,6 @@ static bool watches_widely(const struct conn *c)
 static bool watches_there(const struct conn *c)
 {
     return proxy__of(c) != NULL && proxy__of(c)->watch.keys.slot != NO_SLOT;
-}
-
-bool proxy_watches(const struct conn *c)
-{
-    return multi_watched(c) > 0 || watches_widely(c) || watches_there(c);
 }
 
 /* Returns where c's watched keys are in the current slot map, judging only by their first slot. */
@@ -63,7 +48,7 @@ static void note_watch(struct proxy_job *j, struct reply *r)
     reply_ok(r);
 }
 
-enum proxy_verdict transaction__watch(struct conn *c, const struct request *rq)
+enum proxy_verdict ways__watch(struct conn *c, const struct request *rq)
 {
     /* WATCH's own handler refuses to run inside MULTI. */
     if (c->flags & CONN_MULTI) return PROXY_QUEUE;
@@ -75,14 +60,14 @@ enum proxy_verdict transaction__watch(struct conn *c, const struct request *rq)
     bool is_first = !watches_there(c);
     if (!proxy_watches(c)) transaction__unwatch(c);
     route__add_keys(c->worker, &keys, rq);
-    if (watches_widely(c) || (keys.apart && across.is_on(c))) {
-        if (route__may_start(c, rq, false)) across.watch(c, rq);
+    if (watches_widely(c) || (keys.apart && across_is_on(c))) {
+        if (route__may_start(c, rq, false)) across_watch(c, rq);
         return PROXY_TAKEN;
     }
     if (keys.apart) return route__refuse(c, rq, CROSS_SLOT_ERROR);
     bool is_here = is_first && route__is_local(c, keys, true);
     if (!is_here && !route__may_start(c, rq, false)) return PROXY_TAKEN;
-    across.note_watch(c, rq, is_here);
+    across_note_watch(c, rq, is_here);
     if (is_here) return PROXY_LOCAL;
     struct proxy_job *j = job__new(c, JOB_READS | (is_first ? JOB_UNWATCH : 0), note_watch);
     j->watches = true;
@@ -123,7 +108,7 @@ static void survey_one(struct conn *c, const struct request *rq, void *ctx)
     if (!(rq->spec->flags & CMD_PUBSUB) || !proxy_is_one_address(c))
         route__add_keys(c->worker, &s->keys, rq);
     if (route__loads_script(rq->spec) && !conn_is_peer(c)) spread_script(c, rq->argv[2]);
-    s->may_roam |= across.wants_script(c, rq) || across.wants_sort(c, rq);
+    s->may_roam |= across_wants_script(c, rq) || across_wants_sort(c, rq);
     s->has_keyless |=
         rq->spec->run == NULL || !request_has_key(rq) || (rq->spec->flags & CMD_PUBSUB);
     s->has_own |= rq->spec->spread == SPREAD_CONN;
@@ -135,7 +120,7 @@ static void survey_one(struct conn *c, const struct request *rq, void *ctx)
     }
     s->has_query |= ask_is_query(rq->spec) && !is_one_group;
     s->covers_all_keys |= route__covers_all_keys(rq->spec);
-    s->is_partial |= route__covers_all_keys(rq->spec) && !(across.is_on(c) && across.covers(c, rq));
+    s->is_partial |= route__covers_all_keys(rq->spec) && !(across_is_on(c) && across_covers(c, rq));
     s->needs_data |= rq->spec->spread == SPREAD_SCRIPT || s->covers_all_keys ||
                      (ask_is_query(rq->spec) && is_one_group);
 }
@@ -144,19 +129,6 @@ static void add_queued(void *fragment, const struct request *rq, uint8_t proto, 
 {
     (void)proto, (void)denied; /* The owner finds out both for itself. */
     fragment__add_request(fragment, rq);
-}
-
-void transaction__explain(struct buf *reply)
-{
-    static const char *const codes[] = {"-OOM ", "-NOREPLICAS ", "-MISCONF ", "-READONLY "};
-    struct buf whole = {.tag = reply->tag};
-    for (size_t i = 0; i < COUNT_OF(codes) && whole.len == 0; i++)
-        if (reply_is(reply, codes[i]))
-            buf_addf(&whole, DISCARDED_BECAUSE "%.*s", (int)reply->len - 1,
-                     (const char *)reply->data + 1);
-    if (whole.len == 0) return;
-    buf_free(reply);
-    *reply = whole;
 }
 
 /* Returns true if the EXEC can be part of a pipeline, like a command on its keys. */
@@ -179,6 +151,7 @@ static void forward_exec(struct conn *c, const struct survey *s)
     /* Without a key, no redirect would tell that the workspace has moved. */
     if (s->is_confined) flags |= JOB_SAME_LAYOUT;
     proxy__of(c)->writes = s->writes;
+    proxy__count(c->worker, WAY_FORWARDED);
     struct proxy_job *j = job__new(c, flags | JOB_EXEC | JOB_HAS_RECEIPT, replies__first);
     struct fragment *f = job__add(j, s->keys);
     f->asking = (flags & JOB_WATCHED) && j->client->watch.asking;
@@ -214,25 +187,19 @@ static enum proxy_verdict exec_across(struct conn *c, const struct request *rq,
     } else if (route__may_start(c, rq, route__only_applies(c))) {
         if (!proxy_watches(c)) transaction__unwatch(c);
         proxy__of(c)->writes = s->writes;
-        across.start(c, rq);
+        across_start(c, rq);
     }
     return PROXY_TAKEN;
 }
 
-enum proxy_verdict transaction__exec_parted(struct conn *c, const struct request *rq)
+bool ways__exec_is_parted(struct conn *c, const struct request *rq)
 {
     struct survey s = {.keys = NOWHERE};
-    if (likely(!proxy__of(c)->peer.has_foreign_keys) && !fence_was_up(c->worker))
-        return PROXY_LOCAL;
     multi_each_of_exec(c, rq, survey_one, &s);
-    /* With a WATCH, the transaction across nodes replies that a watched key has changed. */
-    enum proxy_verdict verdict =
-        s.keys.apart && !s.is_partial && across.is_on(c) ? exec_across(c, rq, &s) : PROXY_LOCAL;
-    proxy__of(c)->peer.has_foreign_keys = conn_is_postponed(c);
-    return verdict;
+    return (s.keys.apart || proxy__of(c)->peer.coordinates) && !s.is_partial && !s.has_query;
 }
 
-enum proxy_verdict transaction__exec(struct conn *c, const struct request *rq, bool may_stay)
+enum proxy_verdict ways__exec(struct conn *c, const struct request *rq, bool may_stay)
 {
     if (!(c->flags & CONN_MULTI)) return PROXY_LOCAL;
     struct survey s = {.keys = watched_by(c)};
@@ -242,13 +209,20 @@ enum proxy_verdict transaction__exec(struct conn *c, const struct request *rq, b
     if (s.keys.slot == NO_SLOT && s.needs_data) s.keys = route__home(c->worker, workspace_scope(c));
     bool aborted = multi__is_aborted(c);
     bool is_partial = s.is_partial && !route__is_one_group(c->worker->map);
-    bool stays = s.keys.slot == NO_SLOT || (may_stay && route__is_local(c, s.keys, s.writes));
-    bool spans =
-        s.keys.apart || s.may_roam || s.covers_all_keys || (!stays && needs_reply_first(c, &s));
-    if (!aborted && !is_partial && (watches_widely(c) || (spans && across.is_on(c))))
-        return exec_across(c, rq, &s);
-    if (stays && !aborted && !watches_there(c) && !has_lost_watch && !is_partial)
-        return route__after_jobs(c, rq);
+    const struct needs n = {.keys = s.keys,
+                            .writes = s.writes,
+                            .roams = watches_widely(c) || s.may_roam ||
+                                     (s.covers_all_keys && across_is_on(c)),
+                            .may_commit = true,
+                            .must_leave = !may_stay,
+                            .needs_reply = needs_reply_first(c, &s)};
+    enum way way = aborted || is_partial ? WAY_NONE : way__of(c, &n);
+    if (way == WAY_ACROSS) return exec_across(c, rq, &s);
+    if (way == WAY_HERE && !watches_there(c) && !has_lost_watch) {
+        if (route__after_jobs(c, rq) == PROXY_TAKEN) return PROXY_TAKEN;
+        proxy__count(c->worker, WAY_HERE);
+        return PROXY_LOCAL;
+    }
     if (!route__may_start(c, rq, is_plain(c, &s) && route__may_overlap(c))) return PROXY_TAKEN;
     if (aborted)
         dispatch__reply_error(c, "EXECABORT Transaction discarded because of previous errors.");
