@@ -586,6 +586,9 @@ enum rc topology__apply_PROMOTE(struct change *c, const void *body)
             g->epoch = topology_group_at(c->t, i)->epoch;
     g->epoch++;
     g->history++;
+    bool keeps_all = b->cause == TOPO_PLANNED || (b->cause == TOPO_RESTART && b->log_intact) ||
+                     (b->cause == TOPO_FAILOVER && g->mode != TOPO_ASYNC);
+    g->lossless = keeps_all ? g->lossless + 1 : 0;
     return RC_OK;
 }
 

@@ -90,6 +90,8 @@ static void fill_groups(struct filler *f)
         f->by_handle[from->handle] = (uint16_t)g;
         f->groups[g] = (struct slotmap_group){.id = from->id,
                                               .epoch = from->epoch,
+                                              .history = from->history,
+                                              .lossless = from->lossless,
                                               .mode = from->mode,
                                               .primary = primary,
                                               .first_member = at,

@@ -26,7 +26,8 @@ struct slotmap_node {
  * slotmap.ranges from first_range on. */
 struct slotmap_group {
     struct topo_id id;
-    uint64_t epoch;
+    uint64_t epoch, history;
+    uint32_t lossless; /* See struct topo_group. */
     uint8_t mode;
     uint16_t primary; /* An index into slotmap.nodes. */
     uint16_t first_member, members_count;

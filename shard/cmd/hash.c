@@ -549,11 +549,11 @@ static void scan_full(struct exec *x, const struct record *r, uint64_t cursor,
 {
     struct found f = {.x = x, .record = r, .args = a};
     uint64_t steps = scan_steps_max(a);
-    uint64_t position = cursor_mirror(cursor);
+    uint64_t position = scan_position_of(cursor);
     do {
         position = hash_scan(r, position, add_found, &f);
     } while (position != 0 && --steps > 0 && f.count < (uint64_t)a->count);
-    scan_reply_cursor(x, cursor_mirror(position));
+    scan_reply_cursor(x, scan_cursor_of(position));
     reply_array(x->reply, (int64_t)(a->no_values ? f.count : 2 * f.count));
     for (uint64_t i = 0; i < f.count; i++)
         reply_scanned(x, a, f.pairs[i].field, f.pairs[i].value);

@@ -145,8 +145,11 @@ static void run_scan(struct exec *x)
     w.filter.type = value_type_by_name(args->type);
     bool one_slot = (x->access & ACCESS_SCOPED) && scope_is_tagged(scope_of(args->pattern));
     uint64_t place = cursor_place(cursor);
+    if (cursor >> 32 != 0 && cursor >> 32 != scan_tag)
+        place = db_scan_from_slot(db_scan_slot(place));
     place = one_slot ? scan_slot(&w, place, slot_of_key(args->pattern)) : scan_shard(&w, place);
-    scan_reply_cursor(x, cursor_of_place(place));
+    uint64_t tag = (x->access & scan_tagged_access) && (uint32_t)place != 0 ? scan_tag : 0;
+    scan_reply_cursor(x, tag << 32 | cursor_of_place(place));
     reply_kept(&w);
     delete_expired(&w);
 }

@@ -2,6 +2,25 @@
 
 #include "shard/base/memory/budget.h"
 
+_Atomic uint32_t scan_tag;
+_Atomic uint8_t scan_tagged_access;
+
+bool scan_is_foreign(uint64_t cursor)
+{
+    return scan_tag != 0 && cursor != 0 && cursor % SCAN_TAGS != scan_tag;
+}
+
+uint64_t scan_position_of(uint64_t cursor)
+{
+    return scan_is_foreign(cursor) ? 0 : cursor_mirror(scan_tag != 0 ? cursor / SCAN_TAGS : cursor);
+}
+
+uint64_t scan_cursor_of(uint64_t position)
+{
+    uint64_t cursor = cursor_mirror(position);
+    return cursor != 0 && scan_tag != 0 ? cursor * SCAN_TAGS + scan_tag : cursor;
+}
+
 bool scan_parse_cursor(struct exec *x, uint32_t i, uint64_t *cursor_out)
 {
     if (num_parse_u64(x->argv[i], cursor_out)) return true;

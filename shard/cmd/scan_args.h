@@ -23,6 +23,18 @@ enum scan_option {
     SCAN_NOSCORES = 4
 }; /* The options that a command takes besides MATCH and COUNT. */
 
+/* A position in a table means something only to the process whose hash function has ordered it. So in a
+ * cluster, where a key can get another server unseen by its client, a cursor has the tag of its process. Any
+ * other process starts again. The tag is 0 outside a cluster. */
+#define SCAN_TAGS 16381u
+extern _Atomic uint32_t scan_tag;
+/* SCAN's cursor has the tag only for calls with this bit in `access`, because tools keep it in an int. */
+extern _Atomic uint8_t scan_tagged_access;
+/* These are for the cursors of HSCAN, SSCAN and ZSCAN. */
+bool scan_is_foreign(uint64_t cursor);
+uint64_t scan_position_of(uint64_t cursor);
+uint64_t scan_cursor_of(uint64_t position);
+
 /* Both parsers return false after an error reply. */
 MUST_CHECK bool scan_parse_cursor(struct exec *x, uint32_t i, uint64_t *cursor_out);
 MUST_CHECK bool scan_parse_options(struct exec *x, uint32_t from, uint32_t allowed,

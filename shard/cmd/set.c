@@ -465,12 +465,12 @@ static void run_sscan(struct exec *x)
     struct sscan s = {.x = x, .args = &args};
     x->reply = &inner;
     uint64_t steps = scan_steps_max(&args);
-    uint64_t position = cursor_mirror(cursor);
+    uint64_t position = scan_position_of(cursor);
     do {
         position = set_scan(r, position, sscan_each, &s);
     } while (position != 0 && --steps > 0 && s.seen < (uint64_t)args.count);
     x->reply = outer;
-    scan_reply_collected(x, cursor_mirror(position), s.found, &inner);
+    scan_reply_collected(x, scan_cursor_of(position), s.found, &inner);
 }
 
 /* ---- Command specs. */

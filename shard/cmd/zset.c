@@ -632,12 +632,12 @@ static void run_zscan(struct exec *x)
     struct zscan s = {.x = x, .args = &args, .packed = record_encoding(r) == ENC_LISTPACK};
     x->reply = &inner;
     uint64_t steps = scan_steps_max(&args);
-    uint64_t position = cursor_mirror(cursor);
+    uint64_t position = scan_position_of(cursor);
     do {
         position = zset_scan(r, position, zscan_each, &s);
     } while (position != 0 && --steps > 0 && s.seen < (uint64_t)args.count);
     x->reply = outer;
-    scan_reply_collected(x, cursor_mirror(position), args.no_values ? s.found : 2 * s.found,
+    scan_reply_collected(x, scan_cursor_of(position), args.no_values ? s.found : 2 * s.found,
                          &inner);
 }
 

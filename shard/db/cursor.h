@@ -31,11 +31,11 @@ static inline bool cursor_is_small_at(uint64_t place)
     return cursor_of_place(place) <= INT32_MAX;
 }
 
-/* Converts a client's cursor to a place in a database. A cursor of 2^32 or more is a place already:
- * older versions return those, and a cluster may still have such nodes. */
+/* Converts a client's cursor to a place in a database. Its upper half may name a process
+ * (shard/cmd/scan_args.h). */
 static inline uint64_t cursor_place(uint64_t cursor)
 {
-    if (cursor > UINT32_MAX) return cursor;
+    cursor &= UINT32_MAX;
     return cursor % SLOT_COUNT << 32 | cursor_mirror(cursor / SLOT_COUNT);
 }
 

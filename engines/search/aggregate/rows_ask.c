@@ -141,6 +141,8 @@ static uint32_t count_cursors(uint8_t db, struct bytes index, uint32_t *all_out)
 static uint64_t put_cursor(struct result *s)
 {
     (void)pthread_mutex_lock(&cursors.lock);
+    /* A cursor from before a restart must not name one of these. */
+    if (cursors.last == 0) cursors.last = (uint32_t)hash_bytes(BYTES_LIT("cursors"));
     if (s->id == 0)
         s->id = (uint64_t)search_cursor_origin << SERIAL_BITS | (cursors.last++ % SERIAL_MAX + 1);
     uint64_t id = s->id;

@@ -132,6 +132,7 @@ static void run_line(struct attempt *a)
     if (a->conn != NULL) proxy__of(a->conn)->writes = true;
     while (l->first != NULL && a->conn != NULL) {
         struct attempt *batch = take_batch(l);
+        proxy__of(a->conn)->written.len = 0;
         a->replies_early = true;
         EACH_REQUEST (member, batch)
             a->replies_early &= member->replies_early;
@@ -146,8 +147,8 @@ static void run_line(struct attempt *a)
             if (!is_committed) member->reply.len = member->messages.len = 0;
             if (gets_error) buf_add_bytes(&member->reply, buf_bytes(&a->error));
             if (a->conn != NULL && member->conn != NULL)
-                EACH_IN (const struct topo_id, group, &proxy__of(a->conn)->written)
-                    proxy__note_write(proxy__of(member->conn), *group);
+                EACH_IN (const struct written, group, &proxy__of(a->conn)->written)
+                    written__add(proxy__of(member->conn), group);
             across_stats.commits += is_committed;
             across_stats.batched += is_committed;
             attempt__wake(member);

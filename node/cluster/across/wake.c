@@ -115,7 +115,8 @@ void wake__note_ends(struct attempt *a, struct request *rq, struct buf *ends)
         /* request.c has copied the arguments, and left room for an ID. */
         struct bytes *given = (struct bytes *)(uintptr_t)&rq->argv[at[k] + keys];
         wire__add_chunk(ends, id);
-        if (!bytes_is(*given, "$") || (rq->spec->flags & CMD_WRITE)) continue;
+        bool means_end = bytes_is(*given, "$") || (bytes_is(*given, "+") && bytes_is(id, "0-0"));
+        if (!means_end || (rq->spec->flags & CMD_WRITE)) continue;
         memcpy((void *)(uintptr_t)given->data, id.data, id.len);
         given->len = id.len;
     }

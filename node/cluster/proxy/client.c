@@ -65,13 +65,6 @@ struct proxy_client *proxy__client(struct conn *c)
     return p;
 }
 
-void proxy__note_write(struct proxy_client *p, struct topo_id group)
-{
-    EACH_IN (const struct topo_id, id, &p->written)
-        if (topo_id_equal(*id, group)) return;
-    buf_add(&p->written, &group, sizeof group);
-}
-
 void proxy__forget(struct conn *c)
 {
     struct proxy_client *p = proxy__of(c);

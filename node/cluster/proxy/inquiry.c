@@ -31,7 +31,7 @@ void inquiry__number(struct upstream *u, struct fragment *f)
     if (u->serial > *ch->serial) *ch->serial = u->serial;
 }
 
-static uint64_t slots_of(const struct slotmap *m, const struct slotmap_group *g)
+uint64_t inquiry__slots_of(const struct slotmap *m, const struct slotmap_group *g)
 {
     return crc64(0, m->ranges + g->first_range, g->ranges_count * sizeof *m->ranges);
 }
@@ -51,7 +51,7 @@ bool inquiry__begin(struct fragment *f)
     const struct slotmap_group *g = &j->map->groups[j->map->nodes[index].group];
     f->question.primary = (struct topo_member){f->node, j->map->nodes[index].info.incarnation};
     f->lost_group = g->id;
-    f->lost_slots = slots_of(j->map, g);
+    f->lost_slots = inquiry__slots_of(j->map, g);
     f->inquires = true;
     j->client->inquiries++;
     return true;
@@ -75,7 +75,7 @@ static bool has_kept_slots(const struct fragment *f)
         return m->group_of[f->slot] == group;
     return m->marks_count == 0 &&
            (f->job->flags & JOB_BLOCKS ? m->group_of[f->slot] == group
-                                       : slots_of(m, &m->groups[group]) == f->lost_slots);
+                                       : inquiry__slots_of(m, &m->groups[group]) == f->lost_slots);
 }
 
 enum inquiry_answer inquiry__read(struct fragment *f)

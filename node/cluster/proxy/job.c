@@ -9,6 +9,7 @@
 #include "node/cluster/member/silence.h"
 #include "node/cluster/proxy/proxy_priv.h"
 #include "node/core/cluster_hooks.h"
+#include "node/data/replication/wait.h"
 #include "node/requests/pubsub/tracking.h"
 #include "shard/base/memory/account.h"
 #include "shard/base/sha.h"
@@ -49,13 +50,14 @@ struct proxy_job *job__new(struct conn *c, uint32_t flags, job_merge *merge)
                             .flags = flags,
                             .fragments = spare,
                             .capacity = spare != NULL,
+                            .kept.tag = MEM_REPLY,
                             .scripts.tag = MEM_REPLY,
                             .merge = merge};
     return j;
 }
 
 /* Empties the job's list of fragments. They keep their buffers, which job__add() reuses. */
-static void drop_fragments(struct proxy_job *j)
+void job__drop_fragments(struct proxy_job *j)
 {
     for (uint32_t i = 0; i < j->count; i++) {
         assert(j->fragments[i].state != FRAGMENT_SENT);
@@ -78,11 +80,12 @@ static void free_memory(struct proxy_job *j)
 void job__free(struct proxy_job *j)
 {
     struct proxy_worker *pw = module_state(j->client->worker, proxy);
-    drop_fragments(j);
+    job__drop_fragments(j);
     if (timer_armed(&j->deadline))
         timer_cancel(j->client->worker->shard.reactor.timers, &j->deadline);
     slotmap_release(j->map);
     if (j->scripts.cap > 0) buf_free(&j->scripts);
+    if (j->kept.cap > 0) buf_free(&j->kept);
     if (j->fragment_of != NULL)
         mem_free(MEM_REPLY, j->fragment_of, j->keys * sizeof *j->fragment_of);
     if (j->capacity != 1 || pw->spare_jobs_count == SPARE_JOBS_MAX ||
@@ -211,7 +214,7 @@ static void take_newest_map(struct proxy_job *j)
     struct request rq = fragment__parse(j->fragments, arena);
     struct buf request = j->fragments[0].request;
     buf_init(&j->fragments[0].request, MEM_REPLY);
-    drop_fragments(j);
+    job__drop_fragments(j);
     job__add_primaries(j, rq.argv, rq.argc);
     buf_free(&request);
     arena_rewind(arena, mark);
@@ -249,6 +252,18 @@ void job__end_waits(struct proxy_job *j)
     (void)upstreams__unblock(j->client->conn, BYTES_LIT(""));
 }
 
+/* A request that has been taken back may have written anywhere. */
+static void note_write(const struct fragment *f)
+{
+    const struct proxy_job *j = f->job;
+    if (unlikely(j->flags & JOB_TAKEN_BACK)) {
+        EACH_OWNER (g, j->map)
+            written__note(j->client, j->map, (uint16_t)(g - j->map->groups));
+    } else if (f->was_written) {
+        written__note(j->client, j->map, f->group);
+    }
+}
+
 static void finish(struct fragment *f)
 {
     assert(f->state != FRAGMENT_DONE && f->job->done < f->job->count);
@@ -256,6 +271,7 @@ static void finish(struct fragment *f)
         close_if_recalled(f);
         explain_dismissal(f);
     }
+    if (f->job->flags & JOB_WRITES) note_write(f);
     f->state = FRAGMENT_DONE;
     f->job->done++;
     if (unlikely(f->inquires)) inquiry__end(f);
@@ -388,6 +404,7 @@ static bool has_not_run(const struct fragment *f)
     if (f->several && f->job->split != NULL && bytes_begins(reply, "-CROSSSLOT")) return true;
     return is_redirect(f, "MOVED") || is_redirect(f, "ASK") ||
            bytes_begins(reply, "-" RESEND_ERROR) ||
+           ((f->job->flags & JOB_READS) && bytes_equal(reply, BYTES_LIT(WAIT_DEMOTED))) ||
            bytes_begins(reply, "-TRYAGAIN Multiple keys request");
 }
 
@@ -557,6 +574,7 @@ static void send_fragment(struct fragment *f)
     bool is_own = f->job->flags & JOB_TAKEN_BACK;
     if (unlikely(is_own)) index = f->job->client->worker->map_me;
     if (group != SLOTMAP_NONE) f->node = m->nodes[index].info.id;
+    f->group = index != SLOTMAP_NONE ? m->nodes[index].group : SLOTMAP_NONE;
     f->job->client->unsent--;
     f->reply.len = 0;
     if (f->inquires && group == SLOTMAP_NONE) {
@@ -576,7 +594,7 @@ static void send_fragment(struct fragment *f)
     } else if (is_unreachable(f, index)) {
         fragment__not_delivered(f);
     } else {
-        upstream__send(f, !is_own && inquiry__has_successor(m, m->nodes[index].group));
+        upstream__send(f, !is_own && inquiry__has_successor(m, f->group));
     }
 }
 
@@ -713,6 +731,9 @@ struct bytes job__error(const struct proxy_job *j)
         /* A list must not silently lack the part for which there was no memory. */
         bool is_given_up = (j->flags & JOB_MAY_FAIL) && bytes_begins(reply, "-OOM");
         if (reply.data[0] != '-' || (j->fragments[i].is_optional && !is_given_up)) continue;
+        if ((j->flags & JOB_PROBES) &&
+            (bytes_begins(reply, "-ERR") || bytes_begins(reply, "-WRONGTYPE")))
+            continue;
         if (!(j->flags & JOB_CATALOG) || !bytes_begins(reply, "-ERR workspace not found") ||
             ++excused == j->count)
             return reply;
@@ -745,16 +766,14 @@ static void answer(struct conn *c, struct proxy_job *j)
     answer_merged(c, j);
 }
 
-/* After a forwarded flush has succeeded, reuses its job to send @FLUSHED, which drops the
- * indexes. */
-static void follow_flush(struct proxy_job *j)
+void job__follow_flush(struct proxy_job *j)
 {
     struct proxy_client *p = j->client;
     const struct bytes argv[] = {BYTES_LIT("@FLUSHED"), workspace_scope(p->conn)};
-    drop_fragments(j);
+    job__drop_fragments(j);
     j->flags = 0;
+    j->next_step = NULL;
     (void)job__add_at(j, p->worker->map->nodes[p->worker->map_me].info.id, argv, COUNT_OF(argv));
-    job__send(j);
 }
 
 /* The replies of many connections must not pile up here while each waits for its rest. */
@@ -766,8 +785,8 @@ static bool is_long(const struct conn *c, const struct fragment *f)
 
 static bool can_pass_on(const struct proxy_job *j)
 {
-    if (j->count != 1 || j->merge != replies__first || (j->flags & JOB_FLUSHES) ||
-        j->deliver != NULL || j->fragments->inquires || reply_is(&j->fragments->reply, "-"))
+    if (j->count != 1 || j->merge != replies__first || j->next_step != NULL || j->deliver != NULL ||
+        j->fragments->inquires || reply_is(&j->fragments->reply, "-"))
         return false;
     const struct pend *place = conn_pend_at(j->client->conn, j->pend);
     return place->join == NULL && !place->muted;
@@ -798,8 +817,9 @@ void jobs__advance(struct proxy_client *p)
     while (p->jobs != NULL &&
            (p->jobs->done == p->jobs->count || (p->conn == NULL && p->in_flight == 0))) {
         struct proxy_job *j = p->jobs;
-        if (unlikely(j->flags & JOB_FLUSHES) && p->conn != NULL && job__error(j).len == 0) {
-            follow_flush(j);
+        if (unlikely(j->next_step != NULL) && p->conn != NULL && job__error(j).len == 0) {
+            j->next_step(j);
+            job__send(j);
             continue;
         }
         p->jobs = j->next;

@@ -11,6 +11,7 @@
 #include "node/requests/pubsub/subscribers.h"
 #include "node/requests/pubsub/tracking.h"
 #include "shard/base/crc.h"
+#include "shard/cmd/scan_args.h"
 
 static _Atomic uint32_t listening_peers;
 
@@ -97,5 +98,8 @@ void listeners__follow_map(struct worker *w)
     pw->map_version = w->map_version;
     pw->map_seen_ms = clock_now_ms();
     pw->layout = layout;
+    scan_tag = (uint32_t)(hash_bytes(BYTES_LIT("scan")) % (SCAN_TAGS - 1) + 1);
+    scan_tagged_access = w->map->level >= LEVEL_0_4 ? ACCESS_ONE_ADDRESS : 0;
+    written__follow_map(w);
     search_cursor_origin = route__cursor_origin(w->map->nodes[w->map_me].info.id);
 }

@@ -71,8 +71,9 @@ struct fragment {
     struct proxy_job *job;
     struct fragment *next_sent; /* The next fragment in flight on the same channel. */
     enum { FRAGMENT_UNSENT, FRAGMENT_SENT, FRAGMENT_DONE } state;
-    uint16_t slot; /* The fragment goes to this slot's primary, or to `node` if it is NO_SLOT. */
-    bool several;  /* The fragment also has keys in other slots of the same group. */
+    uint16_t slot;  /* The fragment goes to this slot's primary, or to `node` if it is NO_SLOT. */
+    uint16_t group; /* The group of `node` in the job's map. */
+    bool several;   /* The fragment also has keys in other slots of the same group. */
     struct topo_id node; /* The node that the fragment was last sent to. */
     /* The fragment is not retried or waited for long, and its failure does not fail the request. */
     bool is_optional;
@@ -116,8 +117,7 @@ enum job_flag {
     JOB_IN_TXN = 1 << 12,
     JOB_BEGINS_TXN = 1 << 13,
     JOB_COMMITS_TXN = 1 << 14,
-    /* The request is a flush. If it succeeds, the indexes are dropped before the reply. */
-    JOB_FLUSHES = 1 << 15,
+    JOB_PROBES = 1 << 15, /* An error that is about a key's value does not fail the job. */
     /* CLIENT UNBLOCK has ended the request, so it must not block again on another node. */
     JOB_UNBLOCKED = 1 << 16,
     JOB_READS = 1 << 17, /* The request changes no key, and can be sent again. */
@@ -160,6 +160,10 @@ struct proxy_job {
     const struct cmd_spec *split;
     uint64_t cursor; /* For SCAN: the cursor at which this call begins (scan.c). */
     job_merge *merge;
+    /* If set, it is called once the job is answered without an error, and gives the job its next fragments or
+ * clears itself. `kept` is for it. */
+    void (*next_step)(struct proxy_job *j);
+    struct buf kept;
     struct buf scripts; /* The SHA1 hashes of the scripts that the request calls by hash. */
     /* A reply did not have the shape that its command promises. The client gets MALFORMED_ERROR
      * instead of the merged reply. */
@@ -208,7 +212,7 @@ struct upstream {
      * it is exactly that number. */
     uint64_t serial;
     bool is_numbered;
-    bool has_heard, has_written;
+    bool has_heard;
     bool is_push;         /* The value that is arriving is no reply. */
     bool publishes;       /* The last value was a message that the client has published. */
     size_t message_bytes; /* The size of such a message, if its rest has been asked for. */
@@ -249,7 +253,8 @@ struct proxy_client {
     struct proxy_client *next_ready;
     bool ready, saw_eof;
     bool writes;        /* The request that is being started may write. */
-    struct buf written; /* The ids of the groups to which it has sent writes, for WAIT. */
+    struct buf written; /* A struct written for each group to which it has written. */
+    bool knows_of_loss; /* WAIT has told it that some of those writes may be lost. */
     /* The buffered replies have waited long enough for later ones, and must be sent. */
     bool has_lingered;
     bool on_proxy_port;
@@ -318,15 +323,24 @@ struct proxy_client {
     } peer;
 };
 
+struct
+    written { /* A group as it was at a client's first write to it that WAIT has not confirmed. */
+    struct topo_id group;
+    uint64_t history, incarnation, slots;
+    bool is_confirmed;
+};
+
 struct proxy_worker {
+
     struct proxy_client *ready;
     /* The version of the last slot map seen, and the checksum of its slot assignment. */
     uint64_t map_version, layout, marks;
     uint64_t map_seen_ms; /* When that map was first seen. */
+    struct written own;   /* This node's group in that map. */
     struct proxy_job *spare_jobs;
     uint32_t spare_jobs_count;
     uint64_t upstreams;
-    uint ways[WAY_NONE];
+    uint64_t ways[WAY_NONE];
     struct buf scratch;
     uint16_t *split_table; /* The piece of each slot or group, while a command is split. */
 };
@@ -354,8 +368,6 @@ static inline void proxy__count(struct worker *w, enum way way)
 struct proxy_client *proxy__client(struct conn *c);
 void transaction__unwatch(struct conn *c); /* Forgets the watches that it has on other nodes. */
 void proxy__forget(struct conn *c);        /* Ends that state, when the connection closes. */
-/* Notes that the client has written to that group. */
-void proxy__note_write(struct proxy_client *p, struct topo_id group);
 /* Schedules the client for the next event-loop iteration. */
 void proxy__wake(struct proxy_client *p);
 /* Lets the client's earlier replies wait a moment for the replies of its forwarded requests, to
@@ -375,7 +387,9 @@ struct fragment *job__add_at(struct proxy_job *j, struct topo_id id, const struc
                              uint32_t argc);
 void job__add_answered(struct proxy_job *j, struct bytes reply);
 void job__add_primaries(struct proxy_job *j, const struct bytes *argv, uint32_t argc);
-void job__end_waits(struct proxy_job *j); /* Makes all fragments of a JOB_WAKES answer now. */
+void job__drop_fragments(struct proxy_job *j);
+void job__follow_flush(struct proxy_job *j); /* A next_step that drops the indexes. */
+void job__end_waits(struct proxy_job *j);    /* Makes all fragments of a JOB_WAKES answer now. */
 void job__submit(struct proxy_job *j);
 /* Queues the job, to be sent in the next event-loop iteration at the earliest. */
 void job__hold(struct proxy_job *j);
@@ -424,6 +438,8 @@ void upstreams__cron(struct proxy_client *p);
 
 /* ---- Asking a lost primary's successor what became of a request (inquiry.c). */
 struct ticket inquiry__ticket_of(const struct conn *c);
+uint64_t inquiry__slots_of(const struct slotmap *m,
+                           const struct slotmap_group *g); /* A checksum. */
 bool inquiry__has_successor(const struct slotmap *m, uint16_t group);
 /* Gives a ticket to the fragment, which must be written to the channel next. */
 void inquiry__number(struct upstream *u, struct fragment *f);
@@ -434,6 +450,17 @@ enum inquiry_answer { INQUIRY_LATER, INQUIRY_UNKNOWN, INQUIRY_NOT_RUN, INQUIRY_R
 enum inquiry_answer inquiry__read(struct fragment *f);
 void inquiry__end(struct fragment *f);
 cmd_run_conn inquiry__run_ticket, inquiry__run_receipt;
+
+/* ---- What a client has written, for WAIT and WAITAOF (written.c). */
+void written__note(struct proxy_client *p, const struct slotmap *m, uint16_t group);
+void written__add(struct proxy_client *p, const struct written *w);
+void written__follow_map(struct worker *w);
+enum proxy_verdict written__wait(struct conn *c, const struct request *rq);
+
+/* ---- Blocking reads from the end of a stream or series (ends.c). */
+/* Makes the new job of that request name positions instead of "$" and "+". If the request has already been
+ * blocked on this node, `kept` is what it has kept there. */
+void ends__pin(struct proxy_job *j, const struct request *rq, struct bytes kept);
 
 /* ---- Serving requests that other nodes forward here (peer.c). */
 void peer__init(void);

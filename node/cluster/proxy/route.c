@@ -214,21 +214,6 @@ bool route__may_use_replica(const struct conn *c)
     return (fc == NULL || (fc->max_lag_ms == 0 && fc->after == NULL)) && tracking_of(c) == NULL;
 }
 
-/* A script does not know what its client has written before. */
-bool proxy_wrote_elsewhere(const struct conn *c)
-{
-    const struct worker *w = worker_self();
-    const struct conn *caller = c != NULL ? c : w->running;
-    if (w->map == NULL || (caller != NULL && !proxy_is_one_address(caller))) return false;
-    if (!cluster_has_other_groups(w)) return caller != NULL && !cluster_is_primary(w);
-    if (c == NULL || !cluster_is_primary(w)) return true;
-    uint16_t own = w->map->nodes[w->map_me].group;
-    struct bytes groups = proxy__of(c) != NULL ? buf_bytes(&proxy__of(c)->written) : BYTES_LIT("");
-    return own == SLOTMAP_NONE ||
-           (groups.len > 0 &&
-            !bytes_equal(groups, bytes_view(&w->map->groups[own].id, sizeof(struct topo_id))));
-}
-
 uint32_t route__cursor_origin(struct topo_id id)
 {
     return crc32c(0, &id, sizeof id) >> (32 - SEARCH_CURSOR_ORIGIN_BITS) | 1;

@@ -76,6 +76,63 @@ const char *cluster_scan__step(const struct slotmap *m, const struct request *rq
     return NULL;
 }
 
+static void add_step(struct proxy_job *j, struct scan_step step, uint32_t argc)
+{
+    j->cursor = step.cursor;
+    fragment__add_command(job__add(j, (struct whereabouts){.slot = step.slot}), step.argv, argc);
+}
+
+static int64_t count_of(const struct request *rq)
+{
+    int64_t count = 10;
+    for (uint32_t i = 2; i + 1 < rq->argc; i += 2)
+        if (bytes_is(rq->argv[i], "COUNT") && !num_parse_i64(rq->argv[i + 1], &count)) return 0;
+    return count;
+}
+
+/* Sends the call on to the next group if it has finished one, and has fewer keys than COUNT. */
+static bool asks_next_group(struct proxy_job *j, struct bytes cursor)
+{
+    struct arena *arena = &j->client->worker->args;
+    struct arena_mark mark = arena_mark(arena);
+    struct fragment done = *j->fragments;
+    struct request rq = fragment__parse(&done, arena);
+    struct scan_step step;
+    ((struct bytes *)(uintptr_t)rq.argv)[1] = cursor;
+    bool asks = j->keys < count_of(&rq) && cluster_scan__step(j->map, &rq, arena, &step) == NULL &&
+                j->map->group_of[step.slot] > j->map->group_of[done.slot];
+    buf_init(&j->fragments->request, MEM_REPLY);
+    job__drop_fragments(j);
+    if (asks) add_step(j, step, rq.argc);
+    buf_free(&done.request);
+    arena_rewind(arena, mark);
+    return asks;
+}
+
+/* The job keeps the keys that it has found so far, and counts them in `keys`. */
+static void take_page(struct proxy_job *j)
+{
+    struct fragment page = {.job = j, .reply.tag = MEM_REPLY};
+    job__merge(j, &(struct reply){.out = &page.reply, .proto = 2});
+    if (reply_is(&page.reply, "-")) {
+        job__drop_fragments(j);
+        job__add_answered(j, buf_bytes(&page.reply));
+    } else {
+        (void)fragment__next_count(&page);
+        struct bytes cursor = fragment__next_string(&page), head = {page.reply.data, page.merged};
+        j->keys += (uint32_t)fragment__next_count(&page);
+        buf_add(&j->kept, page.reply.data + page.merged, page.reply.len - page.merged);
+        if (!asks_next_group(j, cursor)) {
+            job__add_answered(j, head);
+            buf_addf(&j->fragments->reply, "*%u\r\n", j->keys);
+            buf_add_bytes(&j->fragments->reply, buf_bytes(&j->kept));
+            j->merge = replies__first;
+            j->next_step = NULL;
+        }
+    }
+    buf_free(&page.reply);
+}
+
 enum proxy_verdict cluster_scan__start(struct conn *c, const struct request *rq)
 {
     struct scan_step step;
@@ -84,9 +141,8 @@ enum proxy_verdict cluster_scan__start(struct conn *c, const struct request *rq)
     if (!route__may_start(c, rq, false)) return PROXY_TAKEN;
     proxy__count(c->worker, WAY_PRIMARIES);
     struct proxy_job *j = job__new(c, JOB_SAME_LAYOUT | JOB_MAY_FAIL, replies__scan);
-    j->cursor = step.cursor;
-    fragment__add_command(job__add(j, (struct whereabouts){.slot = step.slot}), step.argv,
-                          rq->argc);
+    j->next_step = take_page;
+    add_step(j, step, rq->argc);
     job__submit(j);
     return PROXY_TAKEN;
 }

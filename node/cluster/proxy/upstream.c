@@ -252,13 +252,6 @@ static void write_fragment(struct upstream *u, struct fragment *f, bool has_succ
     }
 }
 
-static void note_write(struct upstream *u, const struct slotmap *m)
-{
-    uint16_t group = m->nodes[slotmap_node_find(m, u->node)].group;
-    u->has_written = true;
-    if (group != SLOTMAP_NONE) proxy__note_write(u->client, m->groups[group].id);
-}
-
 void upstream__send(struct fragment *f, bool has_successor)
 {
     assert(f->state == FRAGMENT_UNSENT);
@@ -277,7 +270,6 @@ void upstream__send(struct fragment *f, bool has_successor)
     *u->sent_tail = f;
     u->sent_tail = &f->next_sent;
     p->in_flight++;
-    if (unlikely(!u->has_written) && (f->job->flags & JOB_WRITES)) note_write(u, f->job->map);
     if (unlikely(f->job->flags & JOB_BLOCKS) && (p->conn->flags & CONN_EOF)) proxy__wake(p);
 }
 

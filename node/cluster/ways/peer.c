@@ -61,7 +61,7 @@ enum proxy_verdict ways__for_peer(struct conn *c, const struct request *rq)
     if (c->flags & CONN_MULTI) return in_multi(c, rq);
     if (unlikely(rq->spec->proxy == VIA_WAIT)) {
         /* A member of 0.3 does not know where this node has written for it. */
-        if (!p->peer.gives_back && p->written.len > 0) return ways__wait(c, rq);
+        if (!p->peer.gives_back && p->written.len > 0) return written__wait(c, rq);
         return cluster_is_primary(c->worker) ? PROXY_LOCAL : refuse(c, rq, RESEND_ERROR);
     }
     if (likely(spec_is_simple(rq->spec, rq->argc)) || rq->spec->run == NULL) return PROXY_LOCAL;

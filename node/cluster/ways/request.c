@@ -31,6 +31,8 @@ static struct proxy_job *job_for(struct conn *c, const struct request *rq, struc
     proxy__count(c->worker, WAY_FORWARDED);
     struct proxy_job *j = job__new(c, flags, replies__first);
     fragment__add_request(job__add(j, keys), rq);
+    if (unlikely(rq->spec->spread == SPREAD_WAIT_READ || rq->spec->spread == SPREAD_JOB))
+        ends__pin(j, rq, block_request(c) == rq ? block_kept(c) : BYTES_LIT(""));
     return j;
 }
 
@@ -172,29 +174,6 @@ static enum proxy_verdict exec(struct conn *c, const struct request *rq)
     return ways__exec(c, rq, true);
 }
 
-/* Routes WAIT and WAITAOF to the groups to which the client has written. Each primary waits for all
- * writes that it has acknowledged, and the reply is the smallest count. */
-enum proxy_verdict ways__wait(struct conn *c, const struct request *rq)
-{
-    const struct slotmap *m = c->worker->map;
-    struct proxy_client *p = proxy__client(c);
-    uint16_t own = m->nodes[c->worker->map_me].group;
-    if ((cluster_is_primary(c->worker) && p->written.len == 0) || (c->flags & CONN_MULTI))
-        return route__after_jobs(c, rq);
-    if (!route__may_start(c, rq, false)) return PROXY_TAKEN;
-    if ((c->flags & CONN_WROTE) && own != SLOTMAP_NONE) proxy__note_write(p, m->groups[own].id);
-    struct proxy_job *j = job__new(c, JOB_BLOCKS, replies__least);
-    EACH_IN (const struct topo_id, id, &p->written) {
-        uint16_t g = slotmap_group_find(m, *id);
-        if (g == SLOTMAP_NONE || m->groups[g].slots_count == 0) continue;
-        const struct whereabouts keys = {.slot = slotmap_first_slot(m, &m->groups[g])};
-        fragment__add_request(job__add(j, keys), rq);
-    }
-    if (j->count == 0) job__add_primaries(j, rq->argv, rq->argc);
-    job__submit(j);
-    return PROXY_TAKEN;
-}
-
 /* A node whose thread runs the script cannot answer, so the client must go there itself. */
 static void reply_or_name_node(const struct fragment *best, struct reply *r)
 {
@@ -312,7 +291,7 @@ static const struct rule {
     [VIA_EXEC] = {.route = exec},
     [VIA_DISCARD] = {.route = end_watch},
     [VIA_RESET] = {.route = end_watch},
-    [VIA_WAIT] = {.route = ways__wait},
+    [VIA_WAIT] = {.route = written__wait},
     [VIA_TRACKING] = {.route = route__after_jobs},
     [VIA_ONE_GROUP] = {.route = in_one_group},
 };
@@ -345,9 +324,10 @@ static enum proxy_verdict to_primaries(struct conn *c, const struct request *rq,
         across_start(c, rq);
         return PROXY_TAKEN;
     }
-    uint32_t flags = rule->flags | (flushes ? JOB_FLUSHES : 0) | job__flags_of_merged(rq->spec);
+    uint32_t flags = rule->flags | job__flags_of_merged(rq->spec);
     proxy__count(c->worker, WAY_PRIMARIES);
     struct proxy_job *j = job__new(c, flags, route__merge_of(rq->spec));
+    if (flushes) j->next_step = job__follow_flush;
     if (j->merge == replies__keys && rq->spec->txn == IN_TXN_NAMES) /* GRAPH.LIST */
         j->merge = replies__sorted_keys;
     if (rq->spec->traits & TRAIT_FLUSHES_SLOTS) j->merge = replies__ranges;

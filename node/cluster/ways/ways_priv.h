@@ -19,7 +19,6 @@ enum way way__of(const struct conn *c, const struct needs *n);
 
 /* ---- A client's requests (request.c, exec.c, txn.c). */
 enum proxy_verdict ways__request(struct conn *c, const struct request *rq);
-enum proxy_verdict ways__wait(struct conn *c, const struct request *rq);
 enum proxy_verdict ways__watch(struct conn *c, const struct request *rq);
 /* Unless `may_stay`, a transaction with keys is forwarded even if a replica could serve it. */
 enum proxy_verdict ways__exec(struct conn *c, const struct request *rq, bool may_stay);

@@ -203,6 +203,11 @@ const struct request *block_request(const struct conn *c)
     return blocked_of(c) != NULL ? &blocked_of(c)->waiter.rq : NULL;
 }
 
+struct bytes block_kept(const struct conn *c)
+{
+    return blocked_of(c)->waiter.kept;
+}
+
 static struct block_entry *part_of(struct blocked *b, uint32_t shard)
 {
     struct block_entry *p = b->entry;

@@ -48,6 +48,7 @@ bool block_shown(const struct conn *c); /* True if CLIENT LIST shows c with the 
 bool block_waits(const struct conn *c);
 /* Returns the request that c is blocked in, or NULL. */
 const struct request *block_request(const struct conn *c);
+struct bytes block_kept(const struct conn *c); /* What that request has saved with exec_keep(). */
 
 /* Processes the incoming messages about blocked commands. Call it in each batch, after other
  * workers' requests are taken in and before they run. If the sender of such a request saw a client

@@ -10,6 +10,7 @@
 #include "node/requests/dispatch/block.h"
 #include "node/requests/dispatch/dispatch.h"
 #include "shard/base/planted.h"
+#include "shard/cmd/scan_args.h"
 #include "shard/script/script.h"
 
 /* How long a read waits for its AFTER token before it is redirected to the primary. */
@@ -177,6 +178,15 @@ bool flow_has_all_until(uint64_t mono_ms)
     return is_fresh(0, mono_ms);
 }
 
+/* Returns true for an HSCAN, SSCAN or ZSCAN that another member has begun. It goes to the primary, because
+ * a scan that started again on each member would never end. */
+static bool has_foreign_cursor(const struct request *rq)
+{
+    uint64_t cursor;
+    return rq->argc > 2 && bytes_is(bytes_of(rq->spec->name + 1), "SCAN") &&
+           num_parse_u64(rq->argv[2], &cursor) && scan_is_foreign(cursor);
+}
+
 static enum admission admit_on_replica(struct conn *c, const struct request *rq,
                                        const struct access *a)
 {
@@ -186,7 +196,8 @@ static enum admission admit_on_replica(struct conn *c, const struct request *rq,
     bool writes = a->writes && (rq->spec->spread != SPREAD_SCRIPT || script_says_writes(rq));
     bool loading = flows.loading || flow__copy_is_due();
     bool is_copy = flows.stream != 0 && !loading && !flows.leads;
-    if (a->slot != JOURNAL_SLOT_ALL && (!c->session.readonly || writes || !is_copy))
+    if (a->slot != JOURNAL_SLOT_ALL &&
+        (!c->session.readonly || writes || !is_copy || has_foreign_cursor(rq)))
         return redirect(c, rq, a->slot);
     /* The slot map already shows the demotion, but the control thread has not applied it yet. */
     if (a->writes && !role_is_replica()) {
