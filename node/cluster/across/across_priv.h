@@ -23,7 +23,8 @@ enum head_flag {
     HEAD_IN_TXN = 1 << 5,
     HEAD_OF_CLIENT =
         1 << 6, /* That TXN is a client's on the same worker. `id` has its id and index. */
-    HEAD_PIPELINE = 1 << 7, /* The claims are for the peer's next requests. */
+    /* The claims are for the peer's next requests. With HEAD_PEEKS, from LEVEL_0_4 on, the reads are a batch's. */
+    HEAD_PIPELINE = 1 << 7,
 };
 struct head { /* The first argument of @PART. The second has the items or the peers. */
     struct commit_id id;
@@ -336,6 +337,20 @@ extern struct across_stats {
     _Atomic uint64_t commits, retries, waits, refusals, recoveries, batched, undos, trips,
         pipeline_trips;
 } across_stats;
+enum shortcut { /* Each saves round trips, and changes no reply. DEBUG WITHOUT-SHORTCUT turns one off. */
+                SHORTCUT_NONE,
+                SHORTCUT_BATCH,       /* A pipeline goes to all its nodes at once. */
+                SHORTCUT_PEEK,        /* Reads are validated instead of claimed. */
+                SHORTCUT_LINE,        /* The requests on a hot key commit together. */
+                SHORTCUT_IN_PLACE,    /* A script that may need other nodes begins on one. */
+                SHORTCUT_EARLY_VOTE,  /* Parts vote with their last items. */
+                SHORTCUT_EARLY_REPLY, /* The client has its reply before the parts have applied. */
+};
+extern _Atomic enum shortcut across_lacks;
+static inline bool across_uses(enum shortcut s)
+{
+    return likely(across_lacks != s);
+}
 extern _Atomic enum commit_verb across_held_verb; /* Set by DEBUG HOLD-COMMITS. */
 #define HOLD_BATCH                                                                                 \
     COMMIT_VERBS /* That value holds the batches of pipelines once they have their claims. */

@@ -194,7 +194,7 @@ static struct line *find_line(const struct line *own)
 bool batch__join(struct attempt *a)
 {
     struct line own = {.wait_ms = WAIT_MS_MAX + commit_ms}, *l;
-    if (a->conn == NULL || !may_join(a)) return false;
+    if (a->conn == NULL || !may_join(a) || !across_uses(SHORTCUT_LINE)) return false;
     find_keys(a, &own);
     for (a->batch = BATCH_NONE;;) {
         if (a->conn == NULL || a->batch == BATCH_FAILED) return false;

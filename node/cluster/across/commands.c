@@ -87,12 +87,28 @@ static void run_hold_commits(struct call *c)
     reply_error(c->reply, ERR_SYNTAX);
 }
 
+_Atomic enum shortcut across_lacks;
+
+static void run_without_shortcut(struct call *c)
+{
+    static const char *const names[] = {"none",     "batch",      "peek",       "line",
+                                        "in-place", "early-vote", "early-reply"};
+    for (enum shortcut s = 0; s < COUNT_OF(names); s++) {
+        if (!bytes_is(c->argv[2], names[s])) continue;
+        across_lacks = s;
+        reply_ok(c->reply);
+        return;
+    }
+    reply_error(c->reply, ERR_SYNTAX);
+}
+
 // clang-format off
 static const struct cmd_spec cluster_subs[] = {
     {.name = "TRANSACTIONS", .run_conn = run_transactions, .arity = 2, .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_STALE | CMD_NO_MULTI, .group = "cluster", .preset = PRESET_ADMIN, .since = "1.0.0", .complexity = "O(N), N the parts", .summary = "Lists this node's parts of transactions across nodes.", .syntax = "", .tips = "nondeterministic_output"},
 };
 static const struct cmd_spec debug_subs[] = {
     {.name = "HOLD-COMMITS", .run_conn = run_hold_commits, .arity = 3, .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_LOADING | CMD_STALE | CMD_PROTECTED, .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "server", .since = "1.0.0", .preset = PRESET_ADMIN, .complexity = "O(1)", .summary = "Makes the commits that this node coordinates wait before a step.", .syntax = "<NONE | VOTE | DECIDE | ASK | APPLY | END | BATCH>"},
+    {.name = "WITHOUT-SHORTCUT", .run_conn = run_without_shortcut, .arity = 3, .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_LOADING | CMD_STALE | CMD_PROTECTED, .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "server", .since = "1.0.0", .preset = PRESET_ADMIN, .complexity = "O(1)", .summary = "Makes this node's requests across nodes do without one shortcut.", .syntax = "<NONE | BATCH | PEEK | LINE | IN-PLACE | EARLY-VOTE | EARLY-REPLY>"},
 };
 static const struct cmd_spec rows[] = {
     {.name = "BACKUP.FINISH", .run_conn = run_finish, .arity = 2, .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_NO_MULTI, .spread = SPREAD_CONN, .rights = NEEDS_CAPTURE, .group = "server", .preset = PRESET_ADMIN, .since = "1.0.0", .complexity = "O(N), N the parts", .summary = "Finishes the transactions across nodes that a restore has cut.", .syntax = "ids"},

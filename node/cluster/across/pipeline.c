@@ -1,8 +1,12 @@
-/* node/cluster/across/pipeline.c: runs a pipeline over several nodes in two round trips, and in strict order.
- * The client's worker claims the keys of its queued jobs on all their nodes at once, without waiting.
- * With all claims it sends the jobs as usual, but all at once, and it ends the claims after the last
- * reply. Nobody else can use the keys meanwhile, so nobody can tell in which order the nodes have
- * worked. Without all claims the jobs are sent in turn.
+/* node/cluster/across/pipeline.c: runs a pipeline over several nodes in two or three round trips, and in strict
+ * order. Its queued jobs form a *batch*, which seems to run at one moment:
+ *
+ * 1. All nodes at once, and without waiting, claim the keys that it writes and read the others.
+ * 2. If it has read any, the nodes confirm that those are unchanged.
+ * 3. The other jobs are sent as usual, but all at once. Their claims end after the last reply, so nobody can
+ *    tell in which order the nodes have worked.
+ *
+ * If one of the first two steps fails, nothing has happened, and the jobs are sent in turn.
  *
  * A job runs only under its claim. One that has lost it is *renewed*: it claims its key again, and
  * runs if the claims that hide the later jobs have lasted until then. */
@@ -24,7 +28,7 @@
 bool pipeline__takes(const struct conn *c, const struct request *rq)
 {
     const struct slotmap *m = c->worker->map;
-    return config.strict_order && m->marks_count == 0 &&
+    return config.strict_order && across_uses(SHORTCUT_BATCH) && m->marks_count == 0 &&
            (spec_is_simple(rq->spec, rq->argc) ||
             (rq->argc == 2 && split__merge_of(rq->spec) != NULL)) &&
            rq->spec->keys.first == 1 && !(rq->spec->flags & CMD_LINKED) && !c->session.readonly &&
@@ -49,23 +53,30 @@ static struct proxy_job *end_of_batch(const struct proxy_client *p)
     return turns >= TURNS_MIN ? j : p->jobs;
 }
 
-/* Adds the job's key to the items of its group, which collect in the reply of that group's fragment. */
-static void add_claim(struct proxy_job *claim, const struct proxy_job *j, struct arena *arena)
+/* Returns the fragment of a batch's claim or peek that is for the job's key, or the end of its fragments. */
+static struct fragment *fragment_for(const struct proxy_job *of, const struct proxy_job *j)
 {
-    const uint16_t *group_of = j->map->group_of, slot = j->fragments->slot;
-    struct fragment *f = claim->fragments;
-    while (f < claim->fragments + claim->count && group_of[f->slot] != group_of[slot])
+    const uint16_t *group_of = of->map->group_of;
+    struct fragment *f = of->fragments;
+    while (f < of->fragments + of->count && group_of[f->slot] != group_of[j->fragments->slot])
         f++;
-    if (f == claim->fragments + claim->count)
-        f = job__add(claim, (struct whereabouts){.slot = slot});
+    return f;
+}
+
+/* Adds the job to the items of its group, which collect in the reply of that group's fragment. */
+static void add_item(struct proxy_job *to, const struct proxy_job *j, struct arena *arena)
+{
+    const struct session *s = &j->client->conn->session;
+    struct fragment *f = fragment_for(to, j);
+    if (f == to->fragments + to->count)
+        f = job__add(to, (struct whereabouts){.slot = j->fragments->slot});
     struct arena_mark mark = arena_mark(arena);
+    struct request rq = fragment__parse(j->fragments, arena);
     uint8_t flags = j->flags & JOB_LISTS ? ITEM_LISTS : j->flags & JOB_READS ? 0 : ITEM_WRITES;
     wire__add_item(&f->reply,
-                   &(struct item){.kind = ITEM_CLAIM,
-                                  .db = j->client->conn->session.db,
-                                  .flags = flags,
-                                  .argc = 1,
-                                  .argv = fragment__parse(j->fragments, arena).argv + 1});
+                   j->is_peeked
+                       ? &(struct item){ITEM_CALL, s->db, (uint8_t)s->proto, 0, rq.argc, rq.argv}
+                       : &(struct item){ITEM_CLAIM, s->db, 0, flags, 1, rq.argv + 1});
     arena_rewind(arena, mark);
 }
 
@@ -74,32 +85,67 @@ static void on_late(struct timer *t)
     proxy__wake(container_of(t, struct proxy_job, deadline)->client);
 }
 
-/* Returns a job that claims the keys of the oldest jobs, up to `end`. */
-static struct proxy_job *claim_of(struct proxy_client *p, const struct proxy_job *end,
+/* Returns a job that claims the keys of the oldest jobs up to `end`, or with HEAD_PEEKS runs those that need no
+ * claim. Either may have no fragment. */
+static struct proxy_job *parts_of(struct proxy_client *p, const struct proxy_job *end,
                                   struct commit_id id, uint8_t flags)
 {
-    struct proxy_job *claim = job__new(p->conn, JOB_ONCE, NULL);
-    claim->flags &= ~(uint32_t)JOB_WRITES;
+    struct proxy_job *parts = job__new(p->conn, JOB_ONCE, NULL);
+    parts->flags &= ~(uint32_t)JOB_WRITES;
     for (const struct proxy_job *j = p->jobs; j != end; j = j->next)
-        add_claim(claim, j, &p->worker->args);
-    EACH_FRAGMENT (f, claim) {
+        if (j->is_peeked == ((flags & HEAD_PEEKS) != 0)) add_item(parts, j, &p->worker->args);
+    EACH_FRAGMENT (f, parts) {
         const struct head head = {id, f->slot, COMMIT_NOTHING, HEAD_FIRST | HEAD_PIPELINE | flags,
                                   0};
         const struct bytes argv[] = {BYTES_LIT("@PART"), bytes_view(&head, sizeof head),
                                      buf_bytes(&f->reply)};
         fragment__add_command(f, argv, COUNT_OF(argv));
     }
-    return claim;
+    return parts;
 }
 
-static void claim_keys(struct proxy_client *p, const struct proxy_job *end)
+static uint64_t key_hash_of(const struct proxy_job *j)
 {
-    struct proxy_job *claim = p->batch.claim = claim_of(p, end, p->batch.id = steps__new_id(), 0);
-    for (const struct proxy_job *j = p->jobs; j != end; j = j->next)
-        p->batch.jobs++;
+    struct arena *arena = &j->client->worker->args;
+    struct arena_mark mark = arena_mark(arena);
+    uint64_t hash = hash_bytes(fragment__parse(j->fragments, arena).argv[1]);
+    arena_rewind(arena, mark);
+    return hash;
+}
+
+/* Counts the batch's jobs, and marks those that read a key which none of the others has to claim. */
+static void find_peeks(struct proxy_client *p, const struct proxy_job *end)
+{
+    struct key_locks claimed = {.count = 0};
+    uint32_t reads = 0;
+    for (const struct proxy_job *j = p->jobs; j != end; j = j->next, p->batch.jobs++)
+        reads += j->may_peek;
+    for (const struct proxy_job *j = p->jobs; j != end && reads > 0; j = j->next)
+        if (!j->may_peek && !key_locks_has(&claimed, key_hash_of(j)))
+            key_locks_add(&claimed, key_hash_of(j), LOCK_CLAIM);
+    for (struct proxy_job *j = p->jobs; j != end && reads > 0; j = j->next)
+        j->is_peeked =
+            j->may_peek && (claimed.count == 0 || !key_locks_has(&claimed, key_hash_of(j)));
+    key_locks_free(&claimed);
+}
+
+static void begin_batch(struct proxy_client *p, const struct proxy_job *end)
+{
+    assert(p->batch.jobs == 0 && p->batch.claim == NULL && p->in_flight == 0);
+    find_peeks(p, end);
+    struct proxy_job *claim = p->batch.claim = parts_of(p, end, p->batch.id = steps__new_id(), 0);
+    p->batch.peek = parts_of(p, end, p->batch.peek_id = steps__new_id(), HEAD_PEEKS);
+    p->batch.peeks = p->batch.peek->count;
     claim->deadline.fire = on_late;
     reactor_arm(&p->worker->shard.reactor, &claim->deadline, CLAIM_MS);
-    job__send(claim);
+    if (p->batch.peeks > 0) job__send(p->batch.peek);
+    if (claim->count > 0) job__send(claim);
+}
+
+static uint32_t count_unanswered(const struct proxy_client *p)
+{
+    const struct proxy_job *claim = p->batch.claim, *peek = p->batch.peek;
+    return claim != NULL ? claim->count - claim->done + peek->count - peek->done : 0;
 }
 
 /* A claim lives on the channel that has carried it. */
@@ -126,15 +172,60 @@ static void release(struct proxy_client *p)
 /* Each refusal in a row sends more jobs in turn, so that clients do not keep fighting for hot keys. */
 static void give_up(struct proxy_client *p)
 {
+    struct proxy_job *j = p->jobs;
+    for (uint32_t i = 0; i < p->batch.jobs; i++, j = j->next)
+        j->is_peeked = false;
+    for (const struct fragment *f = p->batch.peek->fragments;
+         f < p->batch.peek->fragments + p->batch.peeks; f++)
+        steps__tell(
+            p, f->node,
+            (struct head){p->batch.peek_id, f->slot, COMMIT_ABORT, HEAD_PIPELINE | HEAD_PEEKS, 0});
     release(p);
     if (p->batch.pause < JOBS_MAX) p->batch.pause = 2 * p->batch.pause + PAUSE_JOBS_MIN;
     p->batch.skips = p->batch.pause;
 }
 
-/* Sends the batch if it has all its claims, and gives up if it cannot get them. */
+/* The reads are only as durable as each would be by itself. */
+static void validate(struct proxy_client *p)
+{
+    struct proxy_job *peek = p->batch.peek;
+    for (uint32_t i = 0; i < p->batch.peeks; i++)
+        steps__add_message(peek, peek->fragments[i].node,
+                           (struct head){p->batch.peek_id, peek->fragments[i].slot, COMMIT_VOTE,
+                                         HEAD_PIPELINE | HEAD_PEEKS | HEAD_ALONE, 0},
+                           BYTES_LIT(""));
+    across_stats.pipeline_trips++;
+    job__send(peek);
+}
+
+static void take_peeked(struct proxy_job *j)
+{
+    struct fragment *f = fragment_for(j->client->batch.peek, j);
+    struct bytes rest = wire__answer(&f->reply).chunks, reply;
+    const uint8_t *start = rest.data;
+    bool is_whole =
+        bytes_take(&rest, f->merged, &reply) && wire__take_chunk(&rest, &reply) && reply.len > 0;
+    f->merged = (size_t)(rest.data - start);
+    job__answer(j, is_whole ? reply : BYTES_LIT(MALFORMED_ERROR "\r\n"));
+}
+
+static void run_batch(struct proxy_client *p)
+{
+    struct proxy_job *j = p->jobs;
+    p->batch.pause = 0;
+    across_stats.pipeline_trips += p->batch.claim->count > 0;
+    for (uint32_t i = 0; i < p->batch.jobs; i++, j = j->next) {
+        j->is_claimed = true;
+        proxy__count(p->worker, j->is_peeked ? WAY_PIPELINE_READ : WAY_PIPELINE_CLAIMED);
+        (j->is_peeked ? take_peeked : job__send)(j);
+    }
+    proxy__wake(p);
+}
+
+/* Runs the batch once it has all its claims and its reads are valid, and gives up if that cannot be. */
 static void take_claims(struct proxy_client *p)
 {
-    const struct proxy_job *claim = p->batch.claim;
+    const struct proxy_job *claim = p->batch.claim, *peek = p->batch.peek;
     struct reactor *r = &p->worker->shard.reactor;
     if (unlikely(across_held_verb == HOLD_BATCH)) {
         if (!timer_armed(&p->retry)) reactor_arm(r, &p->retry, 2);
@@ -142,18 +233,15 @@ static void take_claims(struct proxy_client *p)
     }
     bool is_valid = (claim->map == p->worker->map ||
                      peer__layout(claim->map) == peer__layout(p->worker->map)) &&
-                    (claim->done == claim->count || timer_armed(&claim->deadline));
+                    (count_unanswered(p) == 0 || timer_armed(&claim->deadline));
     EACH_FRAGMENT (f, claim)
         is_valid &= f->state == FRAGMENT_SENT || is_granted(f);
-    if (!is_valid) give_up(p);
-    if (!is_valid || claim->done < claim->count) return;
-    p->batch.pause = 0;
-    across_stats.pipeline_trips++;
-    struct proxy_job *j = p->jobs;
-    for (uint32_t i = 0; i < p->batch.jobs; i++, j = j->next) {
-        j->is_claimed = true;
-        job__send(j);
-    }
+    EACH_FRAGMENT (f, peek)
+        is_valid &= f->state == FRAGMENT_SENT || is_granted(f);
+    if (!is_valid)
+        give_up(p);
+    else if (count_unanswered(p) == 0)
+        (peek->count < 2 * p->batch.peeks ? validate : run_batch)(p);
 }
 
 /* Returns true if the fragment of the batch's claim is the one for that job's key. */
@@ -168,7 +256,7 @@ static void begin_renewal(struct proxy_client *p)
     EACH_FRAGMENT (f, p->batch.claim)
         if (covers(f, p->jobs)) end_claim(f, p->batch.id);
     p->batch.waited_ms = p->waited_ms;
-    p->batch.renewal = claim_of(p, p->jobs->next, p->batch.renewal_id = steps__new_id(),
+    p->batch.renewal = parts_of(p, p->jobs->next, p->batch.renewal_id = steps__new_id(),
                                 HEAD_MAY_WAIT | HEAD_MAY_BLOCK);
     job__send(p->batch.renewal);
 }
@@ -177,7 +265,8 @@ static bool hides_later_job(const struct fragment *f)
 {
     const struct proxy_job *oldest = f->job->client->jobs;
     for (const struct proxy_job *j = oldest->next; j != NULL && j->is_claimed; j = j->next)
-        if (covers(f, j) && (j->fragments->state != FRAGMENT_UNSENT || j->fragments->inquires))
+        if (covers(f, j) && !j->is_peeked &&
+            (j->fragments->state != FRAGMENT_UNSENT || j->fragments->inquires))
             return !covers(f, oldest);
     return false;
 }
@@ -237,19 +326,21 @@ static bool advance(struct proxy_client *p)
     if (p->conn == NULL) p->batch.jobs = 0;
     if (p->batch.jobs > 0 && !p->jobs->is_claimed) take_claims(p);
     if (p->batch.jobs > 0 && !p->jobs->is_claimed) return false;
-    if (claim != NULL && p->batch.jobs == 0 && claim->done == claim->count) {
+    if (claim != NULL && p->batch.jobs == 0 && count_unanswered(p) == 0) {
         job__free(claim);
-        claim = p->batch.claim = NULL;
+        job__free(p->batch.peek);
+        claim = p->batch.claim = p->batch.peek = NULL;
     }
     /* The answers to claims that were given up hold nothing back. */
-    if (!jobs__may_go_on(p, claim != NULL ? claim->count - claim->done : 0)) return false;
+    if (!jobs__may_go_on(p, count_unanswered(p)) || (p->jobs->is_peeked && p->jobs->is_claimed))
+        return false;
     if (unlikely(p->jobs->is_claimed) && !p->jobs->fragments->inquires) {
         begin_renewal(p);
         return false;
     }
     const struct proxy_job *end = claim == NULL && p->batch.skips == 0 ? end_of_batch(p) : p->jobs;
     across_stats.pipeline_trips++;
-    if (end != p->jobs) claim_keys(p, end);
+    if (end != p->jobs) begin_batch(p, end);
     return end == p->jobs;
 }
 
@@ -258,6 +349,8 @@ void pipeline__offer(struct proxy_job *j, const struct request *rq)
     static const struct batcher batcher = {advance, release};
     j->client->batch.hooks = &batcher;
     j->flags |= JOB_BATCHES;
+    j->may_peek = (j->flags & JOB_READS) && rq->spec->txn == IN_TXN_KEYS &&
+                  j->map->level >= LEVEL_0_4 && across_uses(SHORTCUT_PEEK);
     if ((rq->spec->flags & (CMD_READONLY | CMD_FAST)) == CMD_READONLY) j->flags |= JOB_LISTS;
 }
 

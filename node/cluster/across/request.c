@@ -119,19 +119,19 @@ static bool try_once(struct attempt *a, struct attempt *batch, struct buf *ends)
 
 /* ---- The attempts of a request */
 
-static bool only_reads(struct attempt *batch)
+static bool may_peek(struct attempt *batch)
 {
     EACH_REQUEST (of, batch)
         EACH_IN (struct queued_call, call, &of->calls)
             if (route__writes(&call->rq)) return false;
-    return true;
+    return across_uses(SHORTCUT_PEEK);
 }
 
 bool request__try_batch(struct attempt *a, struct attempt *batch, bool is_retry)
 {
     if (!is_retry) a->wanted.len = 0;
     a->is_orderly = is_retry;
-    a->peeks = !is_retry && only_reads(batch);
+    a->peeks = !is_retry && may_peek(batch);
     across_stats.retries += is_retry;
     return try_once(a, batch, NULL);
 }
@@ -156,7 +156,7 @@ static void try_until_done(struct attempt *a, struct buf *ends)
     if (batch__join(a)) return;
     a->is_orderly = false;
     a->next_in_batch = NULL;
-    a->peeks = only_reads(a) && a->conn != NULL && proxy__of(a->conn)->watch.list.len == 0;
+    a->peeks = may_peek(a) && a->conn != NULL && proxy__of(a->conn)->watch.list.len == 0;
     bool is_committed = try_once(a, a, ends);
     batch__hand_over(a);
     for (uint32_t tries = 0; !is_committed; tries++) {
@@ -310,6 +310,8 @@ void across_start(struct conn *c, const struct request *rq)
     struct ticket ticket = receipt_ticket(c, CMD_WRITE);
     /* After a script was undone, its reply no longer rests on this node's lease. */
     if (conn_output_bytes(c) == 0) c->flags &= ~(uint32_t)CONN_COMMITS;
+    /* Only the client's node coordinates, unless that is a member of 0.3. */
+    assert(!conn_is_peer(c) || proxy__of(c)->peer.coordinates || !proxy__of(c)->peer.gives_back);
     if (!conn_is_peer(c)) proxy__count(c->worker, WAY_ACROSS);
     struct attempt *a = request__take(c, rq, run);
     if (a == NULL || ticket.channel == 0) return;

@@ -41,6 +41,7 @@ static bool begins_in_place(struct conn *c, const struct request *rq)
     if (own != NULL && own->left_ticks != 0) return false;
     /* The client's node has forwarded it by its own hint, and only that node learns how it has ended. */
     if (conn_is_peer(c) && proxy__of(c)->peer.gives_back) return true;
+    if (!across_uses(SHORTCUT_IN_PLACE)) return false;
     if (scripts__have_one_tag(c->worker, rq)) return true;
     uint64_t hash = hash_bytes(rq->argv[1]);
     return roamers[hash % COUNT_OF(roamers)] != hash;

@@ -73,6 +73,16 @@ static struct commit_table *table_of(const struct message *m)
     return &store__of(m->head.slot)->table;
 }
 
+static bool is_batch_claim(const struct message *m)
+{
+    return (m->head.flags & (HEAD_PIPELINE | HEAD_PEEKS)) == HEAD_PIPELINE;
+}
+
+static bool is_batch_peek(const struct message *m)
+{
+    return (m->head.flags & HEAD_PIPELINE) && (m->head.flags & HEAD_PEEKS);
+}
+
 static bool is_early_home(const struct message *m)
 {
     return m->peers.len > 0 && memcmp(m->peers.data, &m->head.slot, sizeof m->head.slot) == 0;
@@ -166,7 +176,8 @@ static void add_result(struct message *m, struct bytes wire)
     size_t bytes = m->results.len + wire.len;
     if (m->memory.held == 0 && bytes > WORK_STEP_BYTES / 4)
         m->memory = work_memory_for(workspace_scope(m->conn));
-    if ((int64_t)bytes > txn_settings.bytes_max)
+    /* A pipeline's long replies are sent in turn, so that they wait for their client here. */
+    if ((int64_t)bytes > (is_batch_peek(m) ? MUX_CREDIT_BYTES / 2 : txn_settings.bytes_max))
         refuse_with(m, ACROSS_TOO_LARGE);
     else if (!work_memory_resize(&m->memory, 3 * bytes) ||
              (bytes > SMALL_OUTPUT_BYTES && account_must_stop(m->conn->unread.tenant, 0)))
@@ -370,7 +381,7 @@ static void adopt(struct message *m, const struct item *item)
 static void run_item(struct message *m, const struct item *item)
 {
     m->item_flags = item->flags;
-    if ((m->head.flags & HEAD_PIPELINE) && m->part != NULL && (item->flags & ITEM_WRITES))
+    if (is_batch_claim(m) && m->part != NULL && (item->flags & ITEM_WRITES))
         store__set_pending(m->part, true);
     m->draft->is_in_script = item->flags & ITEM_IN_SCRIPT;
     m->draft->allows_oom = item->flags & ITEM_ALLOWS_OOM;
@@ -496,7 +507,7 @@ static enum status admit_items(struct message *m, const struct worker *w)
     if (is_first_claim && !(m->head.flags & HEAD_MAY_WAIT) &&
         order__first_awaited(m->conn, &m->keys) != NULL)
         return STATUS_BUSY;
-    if ((m->head.flags & (HEAD_PIPELINE | HEAD_MAY_WAIT)) == HEAD_PIPELINE &&
+    if (is_batch_claim(m) && !(m->head.flags & HEAD_MAY_WAIT) &&
         !pipeline__may_claim(m->conn, m->body))
         return STATUS_BUSY;
     return admit_cold_keys(m);
@@ -538,7 +549,7 @@ static void run_items(struct message *m, struct worker *w)
     EACH_KEY (key, m)
         store__claim(m->part, key);
     order__leave(across__conn(m->conn));
-    if (m->head.flags & HEAD_PIPELINE) pipeline__open(m->conn, m->part);
+    if (is_batch_claim(m)) pipeline__open(m->conn, m->part);
     run_each_item(m, w);
     if (m->has_peeked)
         draft_note_peeks(m->draft, (const void *)m->keys.data, COUNT_IN(struct db_key, &m->keys));
@@ -546,6 +557,7 @@ static void run_items(struct message *m, struct worker *w)
     if (m->status == STATUS_YES && m->follows_links && !store__claim_draft(m->part))
         m->status = STATUS_NO;
     assert(m->part->commit.stage == COMMIT_OPEN && (m->draft->shards & ~m->part->shards) == 0);
+    assert(!m->part->peeks || m->part->commit.claims.len == 0);
     m->part->commit.writes = m->draft->written != 0;
     int64_t time_ms = m->part->time_ms = history_time(m);
     if (time_ms != 0) wire__add_chunk(&m->results, bytes_view(&time_ms, sizeof time_ms));
@@ -652,7 +664,8 @@ static void note_served(const struct message *m)
 
 static void run_in_part(struct message *m, struct worker *w)
 {
-    if (m->head.verb != COMMIT_NOTHING || m->body.len > 0) across__conn(m->conn)->batch = NULL;
+    if ((m->head.verb != COMMIT_NOTHING || m->body.len > 0) && !is_batch_peek(m))
+        across__conn(m->conn)->batch = NULL;
     m->part = find_part(m);
     if (m->part != NULL && (m->part->shards & ~m->step.shards) != 0)
         m->status = STATUS_LATER; /* The part was rebuilt with other shards meanwhile. */
@@ -782,7 +795,7 @@ static bool awaits_turn(struct message *m)
 {
     const uint8_t flags = m->head.flags, claims_nothing = HEAD_PEEKS | HEAD_IN_TXN;
     m->lacks_turn = m->head.verb == COMMIT_NOTHING && (flags & (HEAD_FIRST | claims_nothing)) &&
-                    !(flags & HEAD_PIPELINE) && !m->adopts && workspace_owes_time(m->conn);
+                    !is_batch_claim(m) && !m->adopts && workspace_owes_time(m->conn);
     if (!m->lacks_turn || !(flags & (HEAD_MAY_WAIT | claims_nothing))) return false;
     workspace_await_turn(m->conn);
     return true;

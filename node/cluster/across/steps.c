@@ -29,6 +29,7 @@ struct commit_id steps__new_id(void)
 
 void steps__begin(struct attempt *a)
 {
+    assert(a->members == NULL && a->job == NULL);
     a->id = steps__new_id();
     a->map = slotmap_hold(a->worker->map);
     a->failure = a->conn != NULL ? FAILED_NOT : FAILED_FINAL;
@@ -299,6 +300,7 @@ static void send_items(struct attempt *a, bool may_wait)
                     (tries >= COLD_TRIES_MAX ? HEAD_MAY_BLOCK : 0);
         EACH_MEMBER (m, a) {
             if (!m->is_due) continue;
+            assert(!a->peeks || !m->writes);
             assert_slow(!may_wait || outranks_all_parts(m));
             struct head head = {a->id, m->slot, COMMIT_NOTHING,
                                 (uint8_t)(flags | (m->has_part ? 0 : HEAD_FIRST)),
@@ -358,7 +360,7 @@ bool steps__flush(struct attempt *a)
     int32_t highest = -1;
     if (a->conn == NULL) steps__fail(a, FAILED_FINAL, UNKNOWN_ERROR);
     (void)steps__touch(a);
-    if (a->is_complete && across_held_verb != COMMIT_VOTE &&
+    if (a->is_complete && across_uses(SHORTCUT_EARLY_VOTE) && across_held_verb != COMMIT_VOTE &&
         (a->is_orderly ? a->commits_txn && count_with_items(a) == 2 : count_with_items(a) > 0))
         queue_votes(a);
     bool at_once = a->peeks || a->is_in_txn || (!a->is_orderly && count_with_items(a) > 1);
@@ -428,7 +430,8 @@ static void apply_afterwards(struct attempt *a, struct commit_round *r, struct p
 static bool may_reply(const struct attempt *a, const struct commit_round *r)
 {
     return r->outcome == COMMIT_COMMITTED && a->replies_early && a->messages.len == 0 &&
-           tracking_of(a->conn) == NULL && across_held_verb == COMMIT_NOTHING;
+           across_uses(SHORTCUT_EARLY_REPLY) && tracking_of(a->conn) == NULL &&
+           across_held_verb == COMMIT_NOTHING;
 }
 
 static void run_step(struct attempt *a, struct commit_round *r, struct member **of)
@@ -521,6 +524,7 @@ bool steps__commit(struct attempt *a)
         break;
     }
     commit_round_free(&r);
+    assert(outcome != COMMIT_ABORTED || a->failure != FAILED_NOT);
     if (outcome != COMMIT_ABORTED) a->failure = FAILED_NOT;
     if ((a->is_unknown = outcome == COMMIT_UNKNOWN)) steps__fail(a, FAILED_FINAL, UNKNOWN_ERROR);
     if (outcome == COMMIT_COMMITTED && a->has_socket)

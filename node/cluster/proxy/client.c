@@ -109,6 +109,8 @@ static void go_on(struct worker *w)
         if (p->jobs == NULL || p->has_lingered) end_linger(p->conn);
         if (p->conn != NULL || p->ready) continue;
         assert(p->jobs == NULL && p->upstreams == NULL && p->in_flight == 0 && p->unsent == 0);
+        assert(p->inquiries == 0 && p->bare_reads == 0 && p->batch.claim == NULL &&
+               p->batch.renewal == NULL);
         timer_cancel(w->shard.reactor.timers, &p->retry);
         timer_cancel(w->shard.reactor.timers, &p->linger);
         peer__forget_id(p);

@@ -17,6 +17,20 @@ bool inquiry__has_successor(const struct slotmap *m, uint16_t group)
     return group != SLOTMAP_NONE && m->groups[group].members_count > 1;
 }
 
+bool inquiry__promises(const struct slotmap *m, uint16_t group)
+{
+    return inquiry__has_successor(m, group) && m->groups[group].mode != TOPO_ASYNC &&
+           m->marks_count == 0;
+}
+
+/* A read leaves a receipt only if a write follows it, and only on one shard. */
+bool inquiry__is_sure(const struct fragment *f)
+{
+    const struct proxy_job *j = f->job;
+    if (!(j->flags & JOB_HAS_RECEIPT) || j->map->level < LEVEL_0_4) return false;
+    return !(j->flags & JOB_READS) || (j->number < j->client->last_write && !f->several);
+}
+
 void inquiry__number(struct upstream *u, struct fragment *f)
 {
     struct mux_channel *ch = &u->channel;
@@ -46,7 +60,8 @@ bool inquiry__begin(struct fragment *f)
         return false;
     /* A later request without a receipt may have run, and this one must not run after it. */
     for (const struct proxy_job *later = j->next; later != NULL; later = later->next)
-        if (!(later->flags & JOB_HAS_RECEIPT) && later->fragments[0].state != FRAGMENT_UNSENT)
+        if (!(later->flags & (JOB_HAS_RECEIPT | JOB_READS)) &&
+            later->fragments[0].state != FRAGMENT_UNSENT)
             return false;
     const struct slotmap_group *g = &j->map->groups[j->map->nodes[index].group];
     f->question.primary = (struct topo_member){f->node, j->map->nodes[index].info.incarnation};
@@ -84,6 +99,11 @@ enum inquiry_answer inquiry__read(struct fragment *f)
     int64_t number = 0;
     if (wire.data[0] == '-') return INQUIRY_LATER;
     size_t head = dispatch_wire_head(wire, &number);
+    /* Each shard's stream ends somewhere else. If the request was lost with its own, those that have outlived it
+ * are for other keys, unless it is a script that only reads some of its keys. */
+    if (wire.data[0] == ':' && number == RECEIPT_OVERTAKEN && f->is_sure &&
+        !(f->several && (f->job->flags & JOB_SCRIPT)))
+        number = RECEIPT_NOT_RUN;
     if (wire.data[0] != '$' || number <= 0)
         return number == RECEIPT_NOT_RUN && has_kept_slots(f) ? INQUIRY_NOT_RUN : INQUIRY_UNKNOWN;
     buf_consume(&f->reply, head);
@@ -100,10 +120,11 @@ void inquiry__run_ticket(struct call *call)
     if (READ_AS(*base, call->argv[1])) base->serial -= c->commands;
 }
 
-struct ticket inquiry__ticket_of(const struct conn *c)
+struct ticket inquiry__ticket_of(const struct conn *c, bool writes)
 {
-    struct ticket base = proxy__of(c) != NULL ? proxy__of(c)->peer.ticket : (struct ticket){0};
-    return (struct ticket){base.channel, base.serial + c->commands};
+    const struct proxy_client *p = proxy__of(c);
+    if (p == NULL || !(writes || p->peer.keeps_reads)) return (struct ticket){0};
+    return (struct ticket){p->peer.ticket.channel, p->peer.ticket.serial + c->commands};
 }
 
 void inquiry__run_receipt(struct call *call)

@@ -22,10 +22,7 @@
 #define CUT_MS_MAX 4500u
 #define GONE_MS_MAX 300u
 
-/* A request takes at least this much of the window, because a successor keeps only so many replies
- * of writes (inquiry.c). */
-#define WRITE_BYTES_MIN (2u << 10)
-#define READ_BYTES_MIN 256u
+#define REQUEST_BYTES_MIN 256u /* A request takes at least this much of the window. */
 
 /* Limits on the freed jobs that a worker keeps for reuse, with their buffers. Most jobs have one
  * short fragment. */
@@ -271,12 +268,23 @@ static void finish(struct fragment *f)
         close_if_recalled(f);
         explain_dismissal(f);
     }
+    if (unlikely(f->passed > 0) && f->merged == 0 && f->job->client->conn != NULL)
+        conn_close_now(f->job->client->conn); /* Nothing else can follow half a reply. */
     if (f->job->flags & JOB_WRITES) note_write(f);
     f->state = FRAGMENT_DONE;
     f->job->done++;
     if (unlikely(f->inquires)) inquiry__end(f);
     if (unlikely(f->job->scatter != NULL)) scatter__note_time(f);
     if (unlikely(f->job->flags & JOB_WAKES)) job__end_waits(f->job);
+}
+
+void job__answer(struct proxy_job *j, struct bytes reply)
+{
+    assert(j->count == 1 && j->fragments->state == FRAGMENT_UNSENT && (j->flags & JOB_READS) &&
+           reply.len > 0);
+    buf_add_bytes(&j->fragments->reply, reply);
+    j->client->unsent--;
+    finish(j->fragments);
 }
 
 static void set_error(struct fragment *f, const char *code, const char *what)
@@ -337,6 +345,7 @@ static void lose_txn(struct fragment *f)
 /* Asks the successor, if there may be one, until the retry time is used up. */
 static void lose_outcome(struct fragment *f, bool may_ask)
 {
+    f->merged = 0;
     may_ask = may_ask && inquiry__begin(f);
     set_error(f, "IOERR", "was lost before it answered: the outcome of this command is unknown");
     (may_ask ? retry : finish)(f);
@@ -363,7 +372,8 @@ void fragment__not_delivered(struct fragment *f)
 /* A read that was sent again could see the effect of a later request that is already on its way. */
 static bool only_reads_follow(const struct proxy_job *j)
 {
-    while (j != NULL && (j->flags & JOB_READS))
+    while (j != NULL &&
+           ((j->flags & JOB_READS) || (j->fragments->state == FRAGMENT_UNSENT && !j->is_resent)))
         j = j->next;
     return j == NULL;
 }
@@ -371,8 +381,11 @@ static bool only_reads_follow(const struct proxy_job *j)
 void fragment__outcome_unknown(struct fragment *f)
 {
     assert(f->state == FRAGMENT_SENT);
-    /* Nothing can follow half a reply. */
-    if (f->merged > 0 && f->job->client->conn != NULL) conn_close_now(f->job->client->conn);
+    /* Only a receipt has the rest of a reply that the client has in part. */
+    if (f->passed > 0 && !f->inquires) {
+        lose_outcome(f, !(f->job->flags & JOB_READS));
+        return;
+    }
     /* These requests are safe to resend: a JOB_SAME_LAYOUT job other than an EXEC only reads, and a
      * TXN has no effect before its commit. */
     if (only_reads_follow(f->job) ||
@@ -424,12 +437,17 @@ static void take_back(struct proxy_job *j)
     assert(j->count == 1 && !j->is_claimed && !j->fragments->inquires);
     j->flags = (j->flags & ~(uint32_t)JOB_PIPELINED) | JOB_TAKEN_BACK;
     proxy__count(j->client->worker, WAY_TAKEN_BACK);
+    /* The later scripts may leave too, and all behind each would be refused once more. */
+    for (struct proxy_job *later = j->next; later != NULL; later = later->next)
+        if (later->flags & JOB_SCRIPT) later->flags &= ~(uint32_t)JOB_PIPELINED;
 }
 
 /* Handles a successor's answer. Returns true if that was the reply of the request itself. */
 static bool take_finding(struct fragment *f)
 {
     enum inquiry_answer answer = inquiry__read(f);
+    if (f->passed > 0 && answer == INQUIRY_NOT_RUN) answer = INQUIRY_UNKNOWN;
+    if (answer == INQUIRY_REPLY) f->merged = f->passed;
     if (answer == INQUIRY_LATER || answer == INQUIRY_UNKNOWN) {
         lose_outcome(f, answer == INQUIRY_LATER);
         return false;
@@ -561,6 +579,7 @@ static bool is_unreachable(const struct fragment *f, uint16_t index)
 static void send_fragment(struct fragment *f)
 {
     assert(f->state == FRAGMENT_UNSENT && f->job->client->unsent > 0 && f->commands > 0);
+    assert(!f->job->is_peeked && (f->passed == 0 || f->inquires));
     const struct slotmap *m = f->job->map;
     struct reply r = {.out = &f->reply, .proto = f->job->client->conn->session.proto};
     uint16_t group = f->inquires          ? slotmap_group_find(m, f->lost_group)
@@ -617,6 +636,10 @@ static bool may_follow(const struct proxy_job *before, const struct proxy_job *j
     if (!(before->flags & j->flags & JOB_PIPELINED) || j->map != m || j->client->inquiries > 0)
         return false;
     if (((before->flags ^ j->flags) & JOB_NEARBY) || before->is_claimed) return false;
+    /* After this job, a failover would leave an earlier one neither a receipt nor the right to run again. */
+    if (!(j->flags & JOB_READS) && inquiry__promises(m, m->group_of[next->slot]) &&
+        (j->client->bare_reads > 0 || (before->flags & ~j->flags & JOB_HAS_RECEIPT)))
+        return false;
     return sent->state != FRAGMENT_UNSENT && !sent->asking && !next->asking &&
            (!config.strict_order || m->group_of[sent->slot] == m->group_of[next->slot]);
 }
@@ -642,8 +665,11 @@ static void enqueue(struct proxy_job *j)
     *(p->jobs == NULL ? &p->jobs : &p->last_job->next) = j;
     p->last_job = j;
     size_t bytes = j->count > 0 ? j->fragments->request.len : 0;
-    uint32_t least = j->flags & JOB_READS ? READ_BYTES_MIN : WRITE_BYTES_MIN;
-    j->bytes = bytes < least ? least : bytes < WINDOW_BYTES ? (uint32_t)bytes : WINDOW_BYTES;
+    j->number = ++p->last_number;
+    if (!(j->flags & JOB_READS)) p->last_write = j->number;
+    j->bytes = bytes < REQUEST_BYTES_MIN ? REQUEST_BYTES_MIN
+               : bytes < WINDOW_BYTES    ? (uint32_t)bytes
+                                         : WINDOW_BYTES;
     p->jobs_bytes += j->bytes;
 }
 
@@ -803,6 +829,7 @@ static void pass_on(struct conn *c, const struct proxy_job *j)
         return;
     buf_add(&c->out, f->reply.data + f->merged, f->reply.len - f->merged);
     conn__dirty(c);
+    f->passed += f->reply.len - f->merged;
     f->reply.len = f->merged = 1;
 }
 
@@ -827,6 +854,8 @@ void jobs__advance(struct proxy_client *p)
         p->batch.skips -= p->batch.skips > 0;
         if (j->is_claimed && p->conn != NULL && --p->batch.jobs == 0) p->batch.hooks->release(p);
         if ((p->jobs_bytes -= j->bytes) == 0) p->waited_ms = 0;
+        assert(p->jobs != NULL ? p->jobs->number > j->number
+                               : p->jobs_bytes == 0 && p->inquiries <= j->count);
         if (unlikely(j->deliver != NULL))
             j->deliver(j);
         else if (p->conn != NULL)
@@ -841,7 +870,7 @@ void jobs__advance(struct proxy_client *p)
 static bool awaits(const struct proxy_client *p, uint32_t kinds)
 {
     return p != NULL && p->jobs != NULL && (p->jobs->flags & kinds) &&
-           p->jobs->done < p->jobs->count && p->jobs->fragments->merged == 0;
+           p->jobs->done < p->jobs->count && p->jobs->fragments->passed == 0;
 }
 
 bool proxy_blocks(const struct conn *c)

@@ -119,9 +119,10 @@ enum session_option {
     OPTION_TAKES_BACK = 1 << 21,
     OPTION_COORDINATES =
         1 << 22, /* The request has been taken back, and this is the client's node. */
+    OPTION_KEEPS_READS = 1 << 23, /* Reads leave receipts too. */
 };
 
-static uint32_t options_of(const struct proxy_job *j)
+static uint32_t options_of(const struct proxy_job *j, const struct upstream *u)
 {
     const struct conn *c = j->client->conn;
     uint32_t access = ACCESS_NO_TOUCH | (j->flags & JOB_ONE_NODE_EACH ? 0 : ACCESS_ONE_ADDRESS);
@@ -131,6 +132,9 @@ static uint32_t options_of(const struct proxy_job *j)
     if (j->flags & JOB_TAKEN_BACK) options |= OPTION_COORDINATES;
     if (proxy_is_standalone(c)) options |= OPTION_STANDALONE;
     if (j->client->listens) options |= OPTION_LISTENS;
+    if (j->count == 1 && j->fragments->is_sure)
+        options |=
+            j->flags & JOB_READS ? OPTION_KEEPS_READS : u->session.options & OPTION_KEEPS_READS;
     if (j->flags & JOB_NEARBY) options |= OPTION_READONLY;
     if (j->flags & JOB_UNTRACKED) options |= OPTION_UNTRACKED;
     return options;
@@ -157,7 +161,7 @@ void peer__write_session(const struct proxy_job *j, struct upstream *u, struct b
                                    .user = j->flags & JOB_AS_NODE ? ACL_NODE : c->session.user,
                                    .is_scoped = workspace_is_bound(c),
                                    .proto = c->session.proto,
-                                   .options = options_of(j),
+                                   .options = options_of(j, u),
                                    .durability = fc != NULL ? (uint16_t)fc->durability : 0,
                                    .layout = j->flags & JOB_SAME_LAYOUT ? peer__layout(j->map) : 0};
     write_caller(c, u, out);
@@ -258,6 +262,7 @@ static void run_session(struct call *call)
     p->peer.is_standalone = (options & OPTION_STANDALONE) != 0;
     p->peer.gives_back = (options & OPTION_TAKES_BACK) != 0;
     p->peer.coordinates = (options & OPTION_COORDINATES) != 0;
+    p->peer.keeps_reads = (options & OPTION_KEEPS_READS) != 0;
     listeners__set_peer(p, options & OPTION_LISTENS);
     tracking_set_keeps(c, !(options & OPTION_UNTRACKED));
     c->session.user = ACL_PEER;

@@ -80,10 +80,13 @@ struct fragment {
     bool asking;        /* Send the fragment with ASKING to the node that imports the slot. */
     bool met_silence;   /* Its link was ended because the node had fallen silent. */
     bool met_full_node; /* Its last channel was refused for lack of memory. */
-    bool was_written;   /* The fragment's channel was still open when it was sent. */
+    bool is_sure;       /* See inquiry__is_sure(). */
+    bool is_bare;     /* It is a read without a receipt, which no write may follow to that group. */
+    bool was_written; /* The fragment's channel was still open when it was sent. */
     uint32_t commands, replies_due;
     struct buf request, reply;
     struct buf *taker; /* For node/cluster/across: the buffer that takes the reply over. */
+    size_t passed;     /* The bytes of a long reply that the client has got. */
     size_t merged;     /* Bytes of the reply that a merge, or the client, has consumed. */
     /* The fragment's primary was lost, and `question` is sent in place of the request (inquiry.c). */
     bool inquires;
@@ -168,14 +171,16 @@ struct proxy_job {
     /* A reply did not have the shape that its command promises. The client gets MALFORMED_ERROR
      * instead of the merged reply. */
     bool malformed;
-    bool asks_all;    /* It has a fragment for each group. */
-    uint8_t eof_s;    /* How long it has been the first job since its client's EOF. */
-    bool is_claimed;  /* It has been sent in a batch. */
-    bool is_resent;   /* If it was claimed, it now needs a new claim. */
-    bool only_counts; /* It counts the subscribers of a message that has been sent. */
+    bool asks_all;            /* It has a fragment for each group. */
+    uint8_t eof_s;            /* How long it has been the first job since its client's EOF. */
+    bool is_claimed;          /* It has run or been sent in a batch. */
+    bool may_peek, is_peeked; /* Its batch can read, or reads, its key without a claim. */
+    bool is_resent;           /* If it was claimed, it now needs a new claim. */
+    bool only_counts;         /* It counts the subscribers of a message that has been sent. */
     bool
         only_applies; /* It ends a commit whose client has its reply, so later jobs need not wait. */
     bool watches;     /* The request is a WATCH. */
+    uint64_t number;  /* It rises along the queue. */
     uint32_t bytes;   /* Its share of the client's window. */
     uint32_t pend;    /* The job's place in the connection's reply order. */
     struct timer deadline;
@@ -269,6 +274,9 @@ struct proxy_client {
     uint8_t followers;
     struct proxy_job *jobs, *last_job;
     size_t jobs_bytes;
+    uint64_t last_number,
+        last_write;      /* The numbers of the last job, and of the last that may write. */
+    uint32_t bare_reads; /* The fragments in flight that are bare. */
     /* The numbers of fragments that are not yet sent, and sent but unanswered. */
     uint32_t unsent, in_flight;
     uint32_t inquiries; /* While a fragment inquires, the jobs are sent one at a time. */
@@ -286,9 +294,12 @@ struct proxy_client {
     struct { /* The first jobs of the queue, if they run as a batch (across/pipeline.c). */
         const struct batcher *hooks;
         uint32_t jobs;
-        struct proxy_job *claim;   /* It claims their keys, and is not in the queue. */
+        struct proxy_job *claim; /* It claims their keys, and is not in the queue. */
+        struct proxy_job
+            *peek; /* It reads the keys that are not claimed, and then validates them. */
         struct proxy_job *renewal; /* The same for a job that has lost its claim, or NULL. */
-        struct commit_id id, renewal_id;
+        struct commit_id id, peek_id, renewal_id;
+        uint32_t peeks;     /* The groups that it reads in. */
         uint32_t waited_ms; /* The client's `waited_ms` when the renewal began. */
         /* The jobs that are yet to be sent in turn after a refusal, and how many those were. */
         uint32_t skips, pause;
@@ -312,8 +323,8 @@ struct proxy_client {
             struct caller_id *next, **from;
         } id;
         bool fenced, lacks_user, listens, is_standalone;
-        bool gives_back, coordinates; /* See enum session_option. */
-        bool has_foreign_keys;        /* A queued command has a key of another group. */
+        bool gives_back, coordinates, keeps_reads; /* See enum session_option. */
+        bool has_foreign_keys; /* A queued command has a key of another group. */
         /* CLIENT UNBLOCK has arrived, and the request that it is for has yet to block. */
         bool unblocks, unblocks_by_error;
         /* The checksum of the slot assignment (peer__layout()) that requests require, or 0 for
@@ -387,6 +398,8 @@ struct fragment *job__add_at(struct proxy_job *j, struct topo_id id, const struc
                              uint32_t argc);
 void job__add_answered(struct proxy_job *j, struct bytes reply);
 void job__add_primaries(struct proxy_job *j, const struct bytes *argv, uint32_t argc);
+void job__answer(struct proxy_job *j,
+                 struct bytes reply); /* Instead of sending its one fragment. */
 void job__drop_fragments(struct proxy_job *j);
 void job__follow_flush(struct proxy_job *j); /* A next_step that drops the indexes. */
 void job__end_waits(struct proxy_job *j);    /* Makes all fragments of a JOB_WAKES answer now. */
@@ -437,10 +450,14 @@ bool proxy__is_short(const struct conn *c);
 void upstreams__cron(struct proxy_client *p);
 
 /* ---- Asking a lost primary's successor what became of a request (inquiry.c). */
-struct ticket inquiry__ticket_of(const struct conn *c);
+struct ticket inquiry__ticket_of(const struct conn *c, bool writes);
 uint64_t inquiry__slots_of(const struct slotmap *m,
                            const struct slotmap_group *g); /* A checksum. */
 bool inquiry__has_successor(const struct slotmap *m, uint16_t group);
+/* Returns true if one failover of the group must not make a request fail. */
+bool inquiry__promises(const struct slotmap *m, uint16_t group);
+/* In such a group: returns true if the fragment will leave a receipt, whether or not it writes. */
+bool inquiry__is_sure(const struct fragment *f);
 /* Gives a ticket to the fragment, which must be written to the channel next. */
 void inquiry__number(struct upstream *u, struct fragment *f);
 /* Returns false if nobody can know the outcome of the lost fragment. */

@@ -94,6 +94,8 @@ static struct fragment *take_oldest(struct upstream *u)
     u->sent = f->next_sent;
     if (u->sent == NULL) u->sent_tail = &u->sent;
     u->client->in_flight--;
+    assert(u->client->bare_reads >= f->is_bare);
+    u->client->bare_reads -= f->is_bare;
     return f;
 }
 
@@ -258,7 +260,13 @@ void upstream__send(struct fragment *f, bool has_successor)
     struct proxy_client *p = f->job->client;
     struct upstream *u = upstream_to(p, f->node);
     if (u->lost && u->sent == NULL) u->was_delivered = false;
-    if (!f->inquires) f->question.ticket.channel = 0;
+    bool is_promised = has_successor && !f->inquires && inquiry__promises(f->job->map, f->group);
+    if (!f->inquires) {
+        f->question.ticket.channel = 0;
+        f->is_sure = is_promised && inquiry__is_sure(f);
+    }
+    f->is_bare = is_promised && !f->is_sure && (f->job->flags & JOB_READS);
+    p->bare_reads += f->is_bare;
     f->was_written = is_open(u);
     if (f->was_written) write_fragment(u, f, has_successor);
     if (f->was_written) mux_await(&u->channel, (f->job->flags & JOB_PIPELINED) && !f->inquires);

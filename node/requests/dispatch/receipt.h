@@ -12,15 +12,16 @@ struct ticket {       /* Identifies one forwarded request in the whole cluster. 
 };
 
 extern struct receipt_hooks { /* node/cluster/proxy sets these functions. */
-    struct ticket (*ticket_of)(const struct conn *c);
+    struct ticket (*ticket_of)(const struct conn *c, bool writes);
     void (*issue)(struct ticket ticket, uint64_t shards, struct bytes reply);
 } receipt_hooks;
 
-/* Returns the ticket of c's current request, whose command has these flags. Reads need none. */
+/* Returns the ticket of c's current request, whose command has these flags. A read has one only if
+ * writes follow it, after which it could not be repeated. */
 static inline struct ticket receipt_ticket(const struct conn *c, uint32_t flags)
 {
-    return unlikely(c->flags & CONN_PEER) && (flags & MAY_WRITE) ? receipt_hooks.ticket_of(c)
-                                                                 : (struct ticket){0};
+    return unlikely(c->flags & CONN_PEER) ? receipt_hooks.ticket_of(c, flags & MAY_WRITE)
+                                          : (struct ticket){0};
 }
 
 /* Call this function right after a request has run on `shards`, while they are still held and before

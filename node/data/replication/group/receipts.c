@@ -11,8 +11,13 @@
 
 #define RECEIPT_TAG "@receipt"
 #define LEDGER_TAG "@ledger"
-#define REPLY_BYTES_MAX (64u << 10)    /* A receipt leaves out a longer reply. */
-#define REPLIES_BYTES_MAX (256u << 10) /* The size of one generation of a shard's replies. */
+#define ASYNC_REPLY_BYTES_MAX (64u << 10) /* In async mode a receipt leaves out a longer reply. */
+/* A shard keeps two generations of replies. One is full at the least size, but in the sync modes it first
+ * has to last for a while, or to reach one of the two limits. */
+#define GENERATION_BYTES_MIN (256u << 10)
+#define GENERATION_BYTES_MAX (16u << 20)
+#define GENERATION_REPLIES_MAX 65536u
+#define GENERATION_MS 1000u
 /* A channel that has not written for this long is forgotten. No connection survives holding back a
  * reply for such a time. */
 #define IDLE_MS_MAX (3600u * 1000)
@@ -21,6 +26,7 @@ struct ledger { /* A hash table by channel, with linear probing. */
     struct ledger_entry {
         struct ticket last;
         uint64_t seen_ms;
+        uint64_t unknown; /* On a replica: the highest serial number whose reply it lacks. */
     } * entries;
     uint32_t count, capacity;
 };
@@ -30,7 +36,8 @@ struct reply_head { /* The reply's bytes follow. */
 };
 struct receipts {
     _Alignas(64) struct ledger ledger;
-    struct buf replies[2]; /* The newer and the older generation. */
+    struct buf replies[2];          /* The newer and the older generation. */
+    uint64_t newer_ms, newer_count; /* When the newer one began, and its replies. */
 };
 
 /* For each shard: what it has issued as a primary, what it has heard as a replica, and what it had
@@ -74,13 +81,14 @@ static COLD void rebuild(struct ledger *l, uint64_t now_ms)
     mem_free(MEM_CLUSTER, old.entries, old.capacity * sizeof *old.entries);
 }
 
-static void enter(struct ledger *l, struct ticket ticket)
+static void enter(struct ledger *l, struct ticket ticket, bool lacks_reply)
 {
     uint64_t now_ms = reactor_mono_ms(&worker_self()->shard.reactor);
     if (unlikely(2 * l->count >= l->capacity)) rebuild(l, now_ms);
     struct ledger_entry *e = entry_of(l, ticket.channel);
     l->count += e->last.channel == 0;
     if (ticket.serial >= e->last.serial) e->last = ticket;
+    if (lacks_reply && ticket.serial > e->unknown) e->unknown = ticket.serial;
     e->seen_ms = now_ms;
 }
 
@@ -95,12 +103,11 @@ static void clear(struct receipts *r)
 /* ---- On a primary */
 
 /* Appends a record that changes no slot, so no resync has to copy anything for it. */
-static void append(struct flow_worker *fw, bool joins, const struct bytes *args, uint32_t argc)
+static void append_as(struct flow_worker *fw, struct journal_head head, bool joins,
+                      const struct bytes *args, uint32_t argc)
 {
     uint32_t flow = fw->worker->index;
     struct byte_window *backlog = &flow_primary.sources[flow].backlog;
-    const struct journal_head head = {
-        .opcode = OP_TX, .slot = joins ? fw->last.slot : (uint16_t)(flow * SLOT_BLOCK)};
     flow_backlog_add(backlog, &head, joins, args, argc);
     stat_set(&fw->applied[flow], backlog->end);
     fw->last.is_open = false;
@@ -108,20 +115,44 @@ static void append(struct flow_worker *fw, bool joins, const struct bytes *args,
     flow__want_output(fw);
 }
 
+static void append(struct flow_worker *fw, bool joins, const struct bytes *args, uint32_t argc)
+{
+    uint16_t slot = joins ? fw->last.slot : (uint16_t)(fw->worker->index * SLOT_BLOCK);
+    append_as(fw, (struct journal_head){.opcode = OP_TX, .slot = slot}, joins, args, argc);
+}
+
+/* A request on several shards that has written nothing has no transaction in their flows. Its reply may
+ * rest on writes that one of them loses, so the receipt needs an empty transaction to go with. */
+static void begin_empty_transaction(uint64_t shards)
+{
+    const struct journal_head mark = {.opcode = OP_TX,
+                                      .slot = JOURNAL_SLOT_ALL,
+                                      .txid = node_txid(worker_self()),
+                                      .shards_mask = shards};
+    EACH_SHARD (i, shards) {
+        stat_bump(&flow__worker(i)->tx_records, 1);
+        append_as(flow__worker(i), mark, false, NULL, 0);
+    }
+}
+
 void receipts_issue(struct ticket ticket, uint64_t shards, struct bytes reply)
 {
     const struct worker *w = worker_self();
     struct flow_worker *fw = flow__worker((uint32_t)__builtin_ctzll(shards));
+    bool is_async = flows.orders.mode == TOPO_ASYNC, joins = fw->last.is_open;
     assert_slow(worker_is_held(fw->worker));
-    /* Without a transaction in their flows, a request on several shards has written nothing. Its
-     * reply may rest on writes that other flows lose, so it is better sent again. */
     if (flows.leads && (shards & (shards - 1)) != 0 && reply.len > 0 &&
-        fw->last.txid != (w->txids << 6 | w->index) /* The last node_txid(). */)
-        return;
-    enter(&issued[fw->worker->index].ledger, ticket);
+        fw->last.txid != (w->txids << 6 | w->index) /* The last node_txid(). */) {
+        if (is_async) return; /* It is sent again. */
+        begin_empty_transaction(shards);
+        fw->last.slot = (uint16_t)(fw->worker->index * SLOT_BLOCK);
+        joins = true;
+    }
+    enter(&issued[fw->worker->index].ledger, ticket, false);
     if (!flows.leads) return;
     const struct bytes args[] = {BYTES_LIT(RECEIPT_TAG), bytes_view(&ticket, sizeof ticket), reply};
-    append(fw, fw->last.is_open, args, reply.len > 0 && reply.len <= REPLY_BYTES_MAX ? 3 : 2);
+    append(fw, joins, args,
+           reply.len > 0 && (!is_async || reply.len <= ASYNC_REPLY_BYTES_MAX) ? 3 : 2);
 }
 
 void flow__restate_ledgers(void)
@@ -156,14 +187,29 @@ static uint64_t copy_id(void)
     return flows.stream + flow_copies(&(bool){false});
 }
 
+static void begin_generation(struct receipts *r, uint64_t now_ms)
+{
+    struct buf oldest = r->replies[1];
+    struct reply_head head;
+    for (size_t at = 0; at < oldest.len; at += sizeof head + head.len) {
+        memcpy(&head, oldest.data + at, sizeof head);
+        enter(&r->ledger, head.ticket, true);
+    }
+    if (oldest.cap > 2 * GENERATION_BYTES_MIN) buf_free(&oldest);
+    r->replies[1] = r->replies[0];
+    r->replies[0] = oldest;
+    r->replies[0].len = 0;
+    r->newer_ms = now_ms;
+    r->newer_count = 0;
+}
+
 static void keep_reply(struct receipts *r, struct ticket ticket, struct bytes reply)
 {
-    if (r->replies[0].len > REPLIES_BYTES_MAX) {
-        struct buf oldest = r->replies[1];
-        r->replies[1] = r->replies[0];
-        r->replies[0] = oldest;
-        r->replies[0].len = 0;
-    }
+    uint64_t now_ms = reactor_mono_ms(&worker_self()->shard.reactor);
+    bool is_young = flows.orders.mode != TOPO_ASYNC && now_ms < r->newer_ms + GENERATION_MS &&
+                    r->newer_count++ < GENERATION_REPLIES_MAX;
+    if (r->replies[0].len > (is_young ? GENERATION_BYTES_MAX : GENERATION_BYTES_MIN))
+        begin_generation(r, now_ms);
     r->replies[0].tag = MEM_CLUSTER;
     buf_add(&r->replies[0], &(struct reply_head){ticket, reply.len}, sizeof(struct reply_head));
     buf_add_bytes(&r->replies[0], reply);
@@ -179,7 +225,7 @@ bool flow__take_receipt(uint32_t shard, uint32_t flow, struct bytes args)
     if (args.len == 0 || !journal_record_arg(&args, &tickets)) return true;
     for (size_t at = 0; at + sizeof ticket <= tickets.len; at += sizeof ticket) {
         memcpy(&ticket, tickets.data + at, sizeof ticket);
-        if (ticket.channel != 0) enter(&heard[shard].ledger, ticket);
+        if (ticket.channel != 0) enter(&heard[shard].ledger, ticket, args.len == 0);
     }
     if (args.len > 0 && journal_record_arg(&args, &reply)) keep_reply(&heard[shard], ticket, reply);
     if (!is_ledger) return true;
@@ -240,7 +286,10 @@ enum receipt_finding receipts_find(struct topo_member primary, struct ticket tic
         if (find_reply(&r->replies[0], ticket, reply_out) ||
             find_reply(&r->replies[1], ticket, reply_out))
             return RECEIPT_FOUND;
-        finding = RECEIPT_UNKNOWN;
+        if (finding != RECEIPT_UNKNOWN)
+            finding = entry_of(&r->ledger, ticket.channel)->unknown >= ticket.serial
+                          ? RECEIPT_UNKNOWN
+                          : RECEIPT_OVERTAKEN;
     }
     return finding;
 }

@@ -13,6 +13,7 @@ enum receipt_finding {
     RECEIPT_UNKNOWN,
     RECEIPT_NOT_RUN, /* Neither the request nor a later one of its channel has left an effect. */
     RECEIPT_FOUND,
+    RECEIPT_OVERTAKEN, /* It has left no receipt, but a later request of its channel has. */
 };
 /* Tells what became of a request that was sent to `primary`, this node's predecessor. With
  * RECEIPT_FOUND, *reply_out is valid until the command that asked has ended. */

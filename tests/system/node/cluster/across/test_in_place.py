@@ -67,7 +67,7 @@ def test_a_script_whose_keys_are_on_one_node_is_no_transaction_across_nodes(node
 @pytest.mark.parametrize("kind", ["EVAL", "EVALSHA", "FCALL"])
 def test_a_script_that_has_left_is_not_undone_again_until_it_has_stayed(nodes, kind):
     call, undos, commits = define(nodes[0], kind, "leaves", BOTH), total(nodes, "undos"), total(nodes, "commits")
-    assert nodes[0].connection.pipeline([(*call, 1, B, C), ("GET", B)] * 3) == [1, b"1", 2, b"2", 3, b"3"]
+    assert [nodes[0].connection.pipeline([(*call, 1, B, C), ("GET", B)]) for _ in range(3)] == [[1, b"1"], [2, b"2"], [3, b"3"]]
     assert (total(nodes, "undos"), total(nodes, "commits")) == (undos + 1, commits + 3)
     for count in 1, 2, 3:
         soon(lambda: is_idle(nodes))  # A script also leaves if it meets a claim.

@@ -518,13 +518,15 @@ def test_a_planned_failover_spares_the_requests_that_run_on_other_nodes():
         piped, direct, forwarded = first.client(), first.client(), second.client()
         piped.send(encode(["SET", NEAR, 1]) + encode(["BLMOVE", f"{FAR}q", f"{FAR}r", "LEFT", "LEFT", 0]))
         assert piped.read_raw() == b"+OK\r\n"
-        first.call("DEBUG", "HOLD-COMMITS", "DECIDE")
+        for node in first, second:
+            node.call("DEBUG", "HOLD-COMMITS", "DECIDE")
         for i, client in enumerate((direct, forwarded)):
             client.send(encode(["EVAL", f"return redis.call('incr', '{FAR}{i}')", 0 if i == 0 else 1, NEAR]))
         soon(lambda: len(second.call("CLUSTER", "TRANSACTIONS")) == 2)
         hand_over(replica)
         soon(lambda: first.call("ROLE")[0] == b"slave")
-        first.call("DEBUG", "HOLD-COMMITS", "NONE")
+        for node in first, second:
+            node.call("DEBUG", "HOLD-COMMITS", "NONE")
         second.call("RPUSH", f"{FAR}q", "job")
         assert [client.read_raw() for client in (piped, direct, forwarded)] == [b"$3\r\njob\r\n", b":1\r\n", b":1\r\n"]
 

@@ -77,7 +77,7 @@ def test_the_successor_knows_what_has_run(nodes):
     primary, _, slow = in_sync(group)
     known = [f"known{n}" for n in range(20)]
     front.call("MSET", *(word for key in known for word in (key, 1)))
-    cursor, scanned = front.call("SCAN", 0, "MATCH", "known*", "COUNT", 1000)
+    cursor, scanned = front.client().pipeline([("MULTI",), ("SCAN", 0, "MATCH", "known*", "COUNT", 1000), ("EXEC",)])[-1][0]  # It asks one group.
     served = block(front, primary)
     slow.signal(signal.SIGSTOP)  # The primary now runs writes, but holds their replies back.
     pusher = front.client()
