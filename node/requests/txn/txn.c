@@ -48,7 +48,7 @@ struct transaction {
     struct conn *conn;
     struct request rq; /* The request that is running. */
     bool read_committed, stepping, step_ok;
-    /* The transaction runs on another node, which counts its outcome (node/cluster/proxy/away.c). */
+    /* The transaction runs on another node, which counts its outcome (node/cluster/ways/txn.c). */
     bool is_away;
     struct timer hold;    /* Armed while the commit waits for a repeated search. */
     uint64_t held_at;     /* The value of ask_releases() when the commit began to wait. */

@@ -228,11 +228,11 @@ def send_to_hot_key(cluster, hot, clients, requests):
 
 
 def test_a_write_to_a_hot_key_keeps_its_clients_watch(cluster):
-    (hot, other, _), watched = new_keys(), new_keys()[0]
+    hot, watched = new_keys()[0], new_keys()[0]
     clients = [cluster.nodes[1 + i % 3].client() for i in range(6)]
     for client in clients:
         client.call("WATCH", watched)
-    send_to_hot_key(cluster, hot, clients, [[("MSET", hot, 1, other, 1)]] * 6)
+    send_to_hot_key(cluster, hot, clients, [[("MSET", hot, 1, new_keys()[1], 1)] for _ in clients])
     assert [client.read_raw() for client in clients] == [b"+OK\r\n"] * 6
     cluster.primaries[0].call("SET", watched, "changed")
     assert [client.pipeline(multi(("SET", watched, "lost")))[-1] for client in clients] == [None] * 6
@@ -243,11 +243,11 @@ def test_a_batched_script_publishes_once_and_from_its_clients_node(cluster, fron
     script = "redis.call('INCR', KEYS[1]) redis.call('INCR', KEYS[2]) redis.call('PUBLISH', ARGV[1], 'first')"
 
     def was_batched():
-        (hot, other, _), batched = new_keys(), counter(front, "batched")
+        hot, batched = new_keys()[0], counter(front, "batched")
         clients = [cluster.nodes[3 - i % 3].client() for i in range(12)]
         with front.client() as listener:
             listener.call("SUBSCRIBE", hot)
-            requests = [[("EVAL", script, 2, hot, other, hot if i % 3 == 0 else "unheard")] for i in range(12)]
+            requests = [[("EVAL", script, 2, hot, new_keys()[1], hot if i % 3 == 0 else "unheard")] for i in range(12)]
             send_to_hot_key(cluster, hot, clients, requests)
             assert [client.read_raw() for client in clients] == [b"$-1\r\n"] * 12
             clients[0].call("PUBLISH", hot, "last")

@@ -1,0 +1,221 @@
+"""What rests on a key's earlier server stays right when a failover, a slot move or a tag rule gives it another (docs/operating/proxy.md)."""
+import contextlib
+import itertools
+import signal
+
+import pytest
+
+from moonlib.across import PROXY, apart, slot_of
+from moonlib.cluster import SLOTS, soon, start_cluster
+from moonlib.copies import move_slots
+from moonlib.groups import groups_of, hand_over, in_sync, serving, set_mode
+from moonlib.resp import ReplyError, encode, value_of
+from moonlib.together import until
+
+NUMBERS, USED_SLOTS = itertools.count(), set()
+
+
+@contextlib.contextmanager
+def frozen(*nodes):
+    for node in nodes:
+        node.signal(signal.SIGSTOP)
+    try:
+        yield
+    finally:
+        for node in nodes:
+            node.signal(signal.SIGCONT)
+
+
+@contextlib.contextmanager
+def six_and_one():
+    """Gives three groups, and a node without keys."""
+    with start_cluster(primaries=3, replicas=1, shards=2, appendonly="yes", args=PROXY) as cluster:
+        groups, front = groups_of(cluster), cluster.add()
+        cluster.settle()
+        cluster.wait_ok()
+        for group in groups:
+            in_sync(group)
+        yield groups, front
+
+
+@pytest.fixture(scope="module", name="nodes")
+def fixture_nodes():
+    with six_and_one() as nodes:
+        yield nodes
+
+
+def new_key():
+    """Returns a key of the first group, which a rule for its prefix puts into another."""
+    key = next(key for n in NUMBERS if slot_of(prefix := f"family{n}:") * 3 >= SLOTS and slot_of(key := apart(prefix)[0]) not in USED_SLOTS)
+    USED_SLOTS.add(slot_of(key))
+    return key
+
+
+def failover(groups, _):
+    replica = in_sync(groups[0])[1]
+    hand_over(replica)
+    soon(lambda: in_sync(groups[0])[0] is replica)
+
+
+def slot_move(groups, key):
+    move_slots(serving(groups[0]), serving(groups[1]), slot_of(key), slot_of(key))
+
+
+def rule(groups, key):
+    soon(lambda: not serving(groups[1]).error("CLUSTER", "TAGRULES", "ADD", key.split(":")[0] + ":"))
+
+
+CHANGES = pytest.mark.parametrize("change", [failover, slot_move, rule])
+
+
+@CHANGES
+@pytest.mark.parametrize("kind", ["SSCAN", "HSCAN", "ZSCAN", "script"])
+def test_a_cursor_misses_nothing(nodes, change, kind):
+    (groups, front), key, members = nodes, new_key(), [b"%d.5" % n for n in range(1000)]
+    pairs = [word for member in members for word in (member, member)]
+    front.call(*{"HSCAN": ("HSET", key, *pairs), "ZSCAN": ("ZADD", key, *pairs)}.get(kind, ("SADD", key, *members)))
+    call = ("EVAL", "return redis.call('SSCAN', KEYS[1], unpack(ARGV))", 1) if kind == "script" else (kind,)
+    cursor, seen = 0, set()
+    while cursor != b"0":
+        cursor, found = front.call(*call, key, cursor, "COUNT", 50)
+        if len(seen) <= len(members) // 2 < len(seen | set(found)):
+            change(groups, key)
+        seen |= set(found)
+    assert seen == set(members)
+
+
+def test_a_scripts_scan_of_one_slot_misses_nothing(nodes):
+    (groups, front), tag = nodes, new_key()
+    keys = {b"{%s}%d" % (tag.encode(), n) for n in range(1000)}
+    front.call("MSET", *(word for key in keys for word in (key, 1)))
+    cursor, seen = 0, set()
+    while cursor != b"0":
+        cursor, found = front.call("EVAL", "return redis.call('SCAN', ARGV[1], 'MATCH', ARGV[2], 'COUNT', 50)", 0, cursor, f"{{{tag}}}*")
+        if len(seen) <= len(keys) // 2 < len(seen | set(found)):
+            failover(groups, tag)
+        seen |= set(found)
+    assert seen == keys
+
+
+def test_a_scan_that_takes_turns_at_the_members_ends(nodes):
+    (groups, front), key = nodes, new_key()
+    front.call("SADD", key, *(f"member{n}" for n in range(1000)))
+    clients = [node.client() for node in in_sync(groups[0])]
+    for client in clients:
+        client.call("READONLY")
+        until(lambda client=client: client.call("SCARD", key) == 1000)
+    cursor, seen = 0, set()
+    for client in clients[::-1] * 30:
+        cursor, found = client.call("SSCAN", key, cursor, "COUNT", 50)
+        seen |= set(found)
+        if cursor == b"0":
+            break
+    assert (cursor, len(seen)) == (b"0", 1000)
+
+
+def test_one_scan_goes_on_through_the_groups(nodes):
+    keys = [f"page:{n}" for n in range(90)]
+    with nodes[1].client() as client:
+        client.pipeline([("SELECT", 3), *(("SET", key, 1) for key in keys)])
+        cursor, found = client.call("SCAN", 0, "COUNT", 100)
+        assert (cursor, sorted(found)) == (b"0", sorted(map(str.encode, keys)))
+        assert client.call("SCAN", 0, "COUNT", 5)[0] != b"0"
+
+
+@CHANGES
+@pytest.mark.parametrize("is_local", [False, True], ids=["forwarded", "local"])
+@pytest.mark.parametrize("read, add", [
+    (("XREAD", "BLOCK", 0, "STREAMS", "KEY", "$"), ("XADD", "KEY", "TIME", "n", 1)),
+    (("XREAD", "BLOCK", 0, "STREAMS", "KEY", "+"), ("XADD", "KEY", "TIME", "n", 1)),
+    (("TS.READ", "KEY", "$", "BLOCK", 0, 1), ("TS.ADD", "KEY", "TIME", 1))], ids=["$", "+", "series"])
+def test_a_blocked_reader_skips_nothing(nodes, change, is_local, read, add):
+    """Two entries arrive while the reader's node is held up, or, if it has to take part in the change, right after that."""
+    def words(command, time=None):
+        return [{"KEY": key, "TIME": time}.get(word, word) for word in command]
+
+    (groups, front), key = nodes, new_key()
+    owner, writer = serving(groups[0]), serving(groups[2])
+    if "$" in read:
+        writer.call(*words(add, 1001))
+    with (owner if is_local else front).client() as reader:
+        reader.send(encode(words(read)))
+        until(lambda: "\nblocked_clients:1\r" in owner.text("INFO", "clients"))
+        with frozen(*[front][:not is_local and change is not rule]):
+            change(groups, key)
+            writer.client().pipeline([("MULTI",), words(add, 2002), words(add, 3003), ("EXEC",)])
+        reply = reader.read_raw()
+    assert b"2002" in reply and b"1001" not in reply
+
+
+@CHANGES
+@pytest.mark.parametrize("is_local", [False, True], ids=["forwarded", "local"])
+def test_wait_follows_a_write_that_was_kept(nodes, change, is_local):
+    (groups, front), key = nodes, new_key()
+    with (serving(groups[0]) if is_local else front).client() as client:
+        client.call("SET", key, 1)
+        change(groups, key)
+        assert client.pipeline([("WAIT", 1, 0), ("WAITAOF", 1, 1, 0)]) == [1, [1, 1]]
+
+
+def test_wait_asks_the_group_to_which_a_write_has_moved(nodes):
+    (groups, front), key = nodes, new_key()
+    with front.client() as client:
+        client.call("SET", key, 1)
+        slot_move(groups, key)
+        primary, replica = in_sync(groups[1])
+        with frozen(replica):
+            primary.call("INCR", key)
+            assert client.call("WAIT", 1, 100) == 0
+
+
+@pytest.mark.parametrize("wait", [("WAIT", 1, 0), ("WAITAOF", 1, 0, 0)], ids=["WAIT", "WAITAOF"])
+@pytest.mark.parametrize("mode", ["async", "sync"])
+def test_wait_confirms_nothing_that_a_failover_may_have_dropped(wait, mode):
+    with six_and_one() as (groups, front), front.client() as client, front.client() as confirmed:
+        key, wanted = new_key(), 1 if wait[0] == "WAIT" else [1, 0]
+        set_mode(groups[0], mode)
+        assert confirmed.pipeline([("SET", key, 1), ("WAIT", 1, 0)])[1] == 1 and client.call("SET", key, 2) == b"OK"
+        (primary := serving(groups[0])).kill()
+        serving(groups[0])
+        primary.start()
+        in_sync(groups[0])
+        for reply in client.pipeline([wait, wait]):
+            assert str(reply).startswith("IOERR A primary was lost") if mode == "async" else not isinstance(reply, ReplyError)
+        assert client.pipeline([("SET", key, 3), wait])[1] >= wanted and confirmed.call(*wait) >= wanted
+
+
+@pytest.mark.parametrize("size", [100_000, 3_000_000])
+def test_a_failover_in_sync_mode_is_only_a_delay(size):
+    """The primary has run what it has got, and dies while it waits for its replica."""
+    with six_and_one() as (groups, front):
+        set_mode(groups[0], "sync")
+        primary, replica = in_sync(groups[0])
+        counter, left, absent, other, *jobs = (new_key() for _ in range(8))
+        for key in jobs:
+            front.call("RPUSH", key, "x" * size)
+        script = "redis.call('INCR', KEYS[1]) return redis.call('INCR', ARGV[1])"
+        pipelines = [([("INCR", counter), ("TTL", counter), ("EXPIRE", counter, 600)], [1, -1, 1]),
+                     ([("DEL", absent, other, new_key(), new_key()), ("GET", absent), ("SET", absent, 1)], [0, None, b"OK"]),
+                     ([("EVAL", script, 1, left, apart("there")[2]), ("GET", left)], [1, b"1"]),
+                     *(([("BRPOP", key, 0)], [[key.encode(), b"x" * size]]) for key in jobs)]
+        clients = [front.client() for _ in pipelines]
+        with frozen(replica):
+            for client, (commands, _) in zip(clients, pipelines, strict=True):
+                client.send(b"".join(map(encode, commands)))
+            until(lambda: all(f"cmdstat_{name}" in primary.text("INFO", "commandstats") for name in ("expire", "del", "brpop:calls=4")))
+            primary.kill()
+        for client, (commands, wanted) in zip(clients, pipelines, strict=True):
+            assert [value_of(client.read_raw()) for _ in commands] == wanted
+        assert front.call("EXISTS", *jobs) == 0
+
+
+def test_readers_of_the_same_keys_claim_nothing(nodes):
+    def reads():
+        return int(front.text("INFO", "txn").split("way_pipeline_read:")[1].split()[0])
+
+    front, keys = nodes[1], [key for n in range(4) for key in apart(f"shared{n}:")]
+    clients, before = [front.client() for _ in range(24)], reads()
+    for client in clients:
+        client.send(b"".join(encode(["GET", key]) for key in keys))
+    assert all(client.read_raw() == b"$-1\r\n" for client in clients for _ in keys)
+    assert reads() - before == len(clients) * len(keys)
