@@ -6,6 +6,7 @@
 #include <stdio.h>
 #include <time.h>
 
+#include "cli/jobs.h"
 #include "cli/output.h"
 #include "shard/base/num.h"
 
@@ -275,6 +276,7 @@ struct declaration {
     uint32_t primaries, replicas, min_in_sync, mode, ordinals;
     double replace_after_s, wait_s;
     bool yes, dry_run;
+    struct job_options jobs;
 };
 static const char *const modes[] = {"async", "sync", "sync-fsync", "any", NULL};
 
@@ -385,28 +387,37 @@ enum cli_exit cli_cluster_set(int argc, char **argv)
         {.name = "min-in-sync", .kind = ARGS_U32, .target = &d.min_in_sync, .min = 1, .max = 32, .help = "copies that a write needs, the primary too"},
         {.name = "replace-after", .kind = ARGS_SECONDS, .target = &d.replace_after_s, .help = "a node that is down for so long is replaced (5m)"},
         {.name = "ordinals", .kind = ARGS_U32, .target = &d.ordinals, .min = 1, .max = 4096, .help = "pods NAME-N and higher of a StatefulSet leave"},
-        {.name = "wait", .kind = ARGS_SECONDS, .target = &d.wait_s, .help = "so long for the shape; with --ordinals, for the pods that leave"},
-        CONSENT_OPTIONS(&d), PEER_OPTIONS(&d.node), OUTPUT_OPTIONS};
+        {.name = "wait", .kind = ARGS_SECONDS, .target = &d.wait_s, .help = "so long for the shape or a job; with --ordinals, for the pods that leave"},
+        JOB_OPTIONS(&d.jobs), CONSENT_OPTIONS(&d), PEER_OPTIONS(&d.node), OUTPUT_OPTIONS};
     // clang-format on
     struct args args = ARGS(
         "moonctl cluster set [OPTION…]", options,
         "Declares the shape of the cluster. From then on its agent replaces lost nodes, spreads\n"
         "copies over zones and machines, grows, shrinks and balances.\n"
         "What is not given stays as it is declared, or else as the cluster is now.\n"
+        "--backup and --follow declare jobs, which a cluster or a single node keeps running.\n"
         "\nexamples:\n"
         "  moonctl cluster set --primaries 3 --replicas 1 --mode sync\n"
         "  moonctl cluster set --primaries 5 --dry-run\n"
-        "  moonctl cluster set --primaries 5 --yes --wait 1h\n");
+        "  moonctl cluster set --primaries 5 --yes --wait 1h\n"
+        "  moonctl cluster set --backup s3://acme/moon --keep 7d\n"
+        "  moonctl cluster set --follow redis://10.1.0.1:6379\n");
     enum cli_exit code;
     if (!args_read(&args, argc, argv, NULL, 0, &code)) return code;
     if (d.replace_after_s > INT32_MAX)
         return cli_fail(CLI_USAGE, args.usage, "--replace-after is too long");
-    code = peer_open(&d.node);
-    if (code == CLI_OK) {
+    bool has_jobs = d.jobs.backup != NULL || d.jobs.follow != NULL;
+    bool has_shape = d.replace_after_s >= 0 ||
+                     (d.primaries & d.replicas & d.min_in_sync & d.mode & d.ordinals) != NOT_GIVEN;
+    code = jobs_check(&d.jobs);
+    if (code == CLI_OK) code = peer_open(&d.node);
+    if (code == CLI_OK && (has_shape || !has_jobs)) {
         struct members list = members_read(&d.node, false);
         code = declare(&d, &list);
         members_free(&list);
     }
+    if (code == CLI_OK && has_jobs)
+        code = jobs_declare(&d.jobs, &d.node, d.yes, d.dry_run, d.wait_s);
     peer_close(&d.node);
     return code;
 }

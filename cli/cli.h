@@ -30,6 +30,7 @@ struct cli_verb {
 };
 
 enum cli_exit cli_backup(int argc, char **argv);
+enum cli_exit cli_backup_check(int argc, char **argv); /* Only checks the arguments. */
 enum cli_exit cli_bench(int argc, char **argv);
 enum cli_exit cli_cluster(int argc, char **argv);
 enum cli_exit cli_completion(int argc, char **argv);
@@ -95,5 +96,9 @@ bool cli_confirm(const char *question);
 void cli_catch_interrupt(void);
 void cli_catch_stop(void); /* Like cli_catch_interrupt(), but also for SIGTERM. */
 extern atomic_bool cli_interrupted;
+/* True if a node runs this process as a declared job. */
+bool cli_is_job(void);
+/* Tells the node that its job works, so that the errors printed so far are over. */
+void cli_job_is_well(void);
 
 #endif

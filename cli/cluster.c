@@ -5,7 +5,8 @@
 #include "cli/cli.h"
 
 static const struct cli_verb actions[] = {
-    {"set", "Declare the shape that the cluster keeps by itself", cli_cluster_set},
+    {"set", "Declare the shape, the backups or a standby, which the cluster keeps up",
+     cli_cluster_set},
     {"plan", "Show the shape, and the steps that lead to it", cli_cluster_agent},
     {"jobs", "Show the latest steps of the agent", cli_cluster_agent},
     {"pause", "Keep the agent from beginning further steps", cli_cluster_agent},

@@ -7,7 +7,9 @@
 #include "version.h"
 
 #include <locale.h>
+#include <signal.h>
 #include <stdio.h>
+#include <sys/prctl.h>
 
 static enum cli_exit verb_version(int argc, char **argv);
 static enum cli_exit verb_help(int argc, char **argv);
@@ -133,6 +135,7 @@ int main(int argc, char **argv)
         return CLI_USAGE;
     }
     file_mode_restrict();
+    if (cli_is_job()) (void)prctl(PR_SET_PDEATHSIG, SIGKILL);
     /* Set only LC_CTYPE, for the display widths of characters. Numbers keep the C locale's
      * format. */
     (void)setlocale(LC_CTYPE, "C.UTF-8");

@@ -6,6 +6,7 @@
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <sys/stat.h>
 
 #include "cli/connect.h"
 #include "shard/base/text_file.h"
@@ -188,15 +189,30 @@ static bool shake_hands(struct peer *p)
     return secured || fail_link(p);
 }
 
+static const struct resp_value *say_hello(struct peer *p, const struct target *t)
+{
+    return t->password == NULL && t->user == NULL
+               ? PEER_TRY(p, "HELLO", "3")
+               : PEER_TRY(p, "HELLO", "3", "AUTH", t->user != NULL ? t->user : "default",
+                          t->password != NULL ? t->password : "");
+}
+
+/* A password file that has changed since it was read has the new password. A pipe gives it only once. */
+static bool has_new_password(struct target *t)
+{
+    struct stat file;
+    const char *before = t->password;
+    return t->password_file != NULL && stat(t->password_file, &file) == 0 &&
+           S_ISREG(file.st_mode) && target_read_password_file(t) &&
+           strcmp(before, t->password) != 0;
+}
+
 static void log_in(struct peer *p)
 {
-    const struct target *t = &p->target;
+    struct target *t = &p->target;
     char db[16];
-    const struct resp_value *hello =
-        t->password == NULL && t->user == NULL
-            ? PEER_TRY(p, "HELLO", "3")
-            : PEER_TRY(p, "HELLO", "3", "AUTH", t->user != NULL ? t->user : "default",
-                       t->password != NULL ? t->password : "");
+    const struct resp_value *hello = say_hello(p, t);
+    if (bytes_begins(hello->text, "WRONGPASS") && has_new_password(t)) hello = say_hello(p, t);
     struct bytes error = hello->text;
     /* Replace HELLO's NOAUTH message, which only explains HELLO's syntax. */
     if (fields_skip(&error, "NOAUTH"))

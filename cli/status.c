@@ -4,6 +4,7 @@
 #include <stdio.h>
 
 #include "cli/agent.h"
+#include "cli/jobs.h"
 #include "cli/output.h"
 #include "cli/steps.h"
 #include "shard/resp/problems.h"
@@ -184,6 +185,7 @@ static void show_status(const struct survey *s, const struct peer *node)
     if (admin_port != 0) output_fact("console", AS_WORDS(console, STYLE_PLAIN));
     show_nodes(s);
     show_replicas(s);
+    jobs_show(&s->members, s->infos);
     show_problems(s);
     output_end();
 }

@@ -105,16 +105,22 @@ static enum cli_exit read_context(struct target *t)
                     "no context \"%s\" in %s", t->context, path);
 }
 
+bool target_read_password_file(struct target *t)
+{
+    char *text = cli_read_file(t->password_file);
+    if (text == NULL) return false;
+    text += strspn(text, "\n");
+    t->password = strsep(&text, "\n");
+    return true;
+}
+
 static enum cli_exit read_password(struct target *t)
 {
     const char *auth = getenv(t->auth_variable != NULL ? t->auth_variable : "MOONCTL_AUTH");
     if (t->password_file != NULL) {
-        char *text = cli_read_file(t->password_file);
-        if (text == NULL)
+        if (!target_read_password_file(t))
             return cli_fail(CLI_NOT_FOUND, NULL, "cannot read %s: %s", t->password_file,
                             strerror(errno));
-        text += strspn(text, "\n");
-        t->password = strsep(&text, "\n");
     } else if (t->ask_password) {
         t->password = getpass("Password: ");
     } else if (t->password == NULL && auth != NULL && auth[0] != 0) {

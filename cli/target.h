@@ -49,6 +49,8 @@ struct target { /* The strings in this struct are NULL unless given, and are nev
 
 /* Fills in whatever the options did not set. Prints any error. */
 enum cli_exit target_resolve(struct target *t);
+/* Sets the password from `password_file`. Returns false, with errno set, if that cannot be read. */
+bool target_read_password_file(struct target *t);
 /* Parses "host", "host:port", "[::1]:port" or "::1:port". An empty host changes nothing. Returns
  * false if the port is invalid. */
 bool target_set_address(struct target *t, struct bytes address);

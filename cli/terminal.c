@@ -8,6 +8,7 @@
 #include <unistd.h>
 
 #include "shard/resp/fields.h"
+#include "shard/resp/job.h"
 
 atomic_bool cli_interrupted;
 static bool progress_shown;
@@ -79,4 +80,15 @@ void cli_catch_stop(void)
 {
     cli_catch_interrupt();
     (void)sigaction(SIGTERM, &(struct sigaction){.sa_handler = note_interrupt}, NULL);
+}
+
+bool cli_is_job(void)
+{
+    return getenv(JOB_VARIABLE) != NULL;
+}
+
+void cli_job_is_well(void)
+{
+    cli_progress_end();
+    if (cli_is_job()) fputs(JOB_IS_WELL "\n", stderr);
 }

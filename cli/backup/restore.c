@@ -699,6 +699,12 @@ static enum cli_exit report(const struct load *l, const struct outcome *o)
         fprintf(
             stderr,
             "the target has retention rules for these keys, so it keeps its own history of them\n");
+    if (l->merges && l->sink->kept > 0)
+        fprintf(stderr,
+                "WARNING: the target had %s of the backup already, and keeps them as they are. One "
+                "that was written anew after a flush lacks its earlier contents. --merge --check "
+                "names them\n",
+                keys_text(l->sink->kept).text);
     output_begin("restore");
     output_fact("keys_in_backup", AS_NUMBER(l->sent));
     output_fact("keys_restored", AS_NUMBER(o->restored));

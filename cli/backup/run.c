@@ -379,6 +379,7 @@ enum cli_exit backup_run(struct repository *repository, struct peer *node, const
         /* After a failure, retry with a short and growing delay, because a further node failure
          * could lose the WAL that is not yet read. */
         bool is_calm = code == CLI_OK && r.gap_us == 0 && !joins_await_former(&r.joins);
+        if (code == CLI_OK) cli_job_is_well();
         bool archives = r.has_said_wait || code == CLI_OK || r.is_joining;
         double longest_s = archives ? s->interval_s : RETRY_S_MAX;
         retry_s = is_calm ? WATCH_S : retry_s * 1.25 < longest_s ? retry_s * 1.25 : longest_s;

@@ -32,6 +32,7 @@ static const char epilogue[] =
 struct backup_args {
     const char *words[3];
     uint32_t part;
+    uint64_t adopts_before_us;
     struct log_source source;
     struct schedule schedule;
 };
@@ -142,6 +143,11 @@ static enum cli_exit run(struct backup_args *a, enum action action, struct repos
         return cli_fail(CLI_REFUSED, "Give the folder that holds the backups.",
                         "backup: %s is a backup or a data directory itself", a->words[1]);
     if (action == RUN) {
+        EACH_IN (const struct backup, b, &r->backups) {
+            if (b->kind != BACKUP_WHOLE || a->adopts_before_us == 0) continue;
+            a->schedule.create.adopted =
+                (uint64_t)b->until_us < a->adopts_before_us ? cli_keep(bytes_of(b->name)) : NULL;
+        }
         enum cli_exit code = peer_open(&a->source.node);
         return code == CLI_OK ? backup_run(r, &a->source.node, &a->schedule) : code;
     }
@@ -157,6 +163,8 @@ static enum cli_exit run(struct backup_args *a, enum action action, struct repos
 static int parse(struct backup_args *a, int argc, char **argv, enum cli_exit *code_out)
 {
     struct schedule *s = &a->schedule;
+    a->source.node = PEER("backup");
+    *s = (struct schedule){.every_s = 86400, .interval_s = 5, .prove_every_s = 86400};
     // clang-format off
     const struct args_option options[] = {
         {.name = "full", .kind = ARGS_FLAG, .target = &s->create.full, .help = "share no file with the last backup"},
@@ -169,6 +177,7 @@ static int parse(struct backup_args *a, int argc, char **argv, enum cli_exit *co
         {.name = "keep", .kind = ARGS_SECONDS, .target = &s->keep.seconds, .max = CENTURY_S, .help = "remove what is not needed to go back so far, such as 7d"},
         {.name = "keep-last", .kind = ARGS_U32, .target = &s->keep.count, .min = 1, .max = UINT32_MAX, .help = "remove all but so many backups"},
         {.name = "adopt", .kind = ARGS_TEXT, .target = &s->create.adopted, .value = "BACKUP", .help = "take over the URL of another cluster, whose newest backup this is"},
+        {.name = "adopt-before", .kind = ARGS_U64, .target = &a->adopts_before_us, .value = "MICROSECONDS", .help = "run: the same, if its newest backup is from before this time"},
         {.name = "dry-run", .kind = ARGS_FLAG, .target = &s->keep.dry_run, .help = "prune: only show what would go"},
         {.name = "part", .kind = ARGS_U32, .target = &a->part, .help = "restore: which group (0: that of the node which create asked)"},
         {.name = "dir", .kind = ARGS_TEXT, .target = &a->source.dir, .help = "create: the data directory of a stopped node"},
@@ -191,14 +200,18 @@ static int parse(struct backup_args *a, int argc, char **argv, enum cli_exit *co
     return fault == NULL ? action : -1;
 }
 
+enum cli_exit cli_backup_check(int argc, char **argv)
+{
+    static struct backup_args a;
+    enum cli_exit code;
+    return parse(&a, argc, argv, &code) < 0 ? code : CLI_OK;
+}
+
 enum cli_exit cli_backup(int argc, char **argv)
 {
     static struct backup_args a; /* Static because it is too large for the stack. */
     struct repository r;
     enum cli_exit code;
-    a = (struct backup_args){
-        .source.node = PEER("backup"),
-        .schedule = {.every_s = 86400, .interval_s = 5, .prove_every_s = 86400}};
     int action = parse(&a, argc, argv, &code);
     if (action < 0) return code;
     code = repository_open(&r, "backup", a.words[1]);

@@ -1,78 +1,94 @@
-/* cli/copy/check.c: has the target check the source's facts, and paces repairs (see check.h). */
+/* cli/copy/check.c: see check.h. */
 #include "cli/copy/check.h"
 
-#include <stdio.h>
-
-#include "cli/copy/site.h"
-#include "cli/output.h"
-
-#define GATHER_S 2.0       /* Further differences get this long to join a repair. */
+#define GATHER_S 2.0       /* Further differences get this long to be named. */
 #define REPAIR_REST_S 10.0 /* The pause after a repair. It doubles with each, up to two days. */
 #define REPAIR_DOUBLINGS 14u
+#define LOST_S 10.0 /* A failover can take a note back. */
 
-void check_ask(const struct check *c, struct peer *source)
+struct pending { /* The facts follow, as SITE NOTE returns them. */
+    struct standby_note note;
+    struct slot_set slots;
+    size_t bytes;
+};
+
+void check_forget_facts(struct check *c)
 {
-    PEER_SEND(source, BYTES_LIT("REPLCONF"), BYTES_LIT("moon-facts"),
-              bytes_of(c->is_off       ? "none"
-                       : c->needs_keys ? "keys"
-                                       : "slots"));
+    c->facts.len = 0;
 }
 
-static void take_reply(struct check *c, const struct resp_value *reply)
+bool check_wants_facts(struct check *c)
 {
-    struct bytes error = reply->text;
-    c->is_off |= reply->type == RESP_ERROR && fields_skip(&error, "ERR unknown subcommand");
-    for (uint32_t i = 0; reply->type == RESP_ARRAY && i < reply->count; i++) {
-        uint64_t slot = (uint64_t)reply->items[i].integer;
-        c->needs_keys |= slot == SLOT_COUNT;
-        if (slot >= SLOT_COUNT) continue;
-        slot_set_add(&c->differing, (uint32_t)slot);
-        if (c->found_s == 0) c->found_s = cli_now_s();
-    }
+    if (cli_now_s() > c->asked_s + LOST_S) check_forget_facts(c);
+    return c->facts.len == 0;
 }
 
-/* Every primary gets all facts, because only it knows which slots it has now. A primary that fails
- * here is noticed by the next command that the sink sends it. */
-void check_facts(struct check *c, struct sink *sink, const struct slot_set *slots,
-                 struct bytes facts)
+bool check_ask(struct check *c, struct peer *primary, uint64_t id, bool always, bool wants_facts)
 {
-    if (c->is_off || !sink_drain(sink)) return;
+    PEER_SEND(primary, BYTES_LIT("SITE"), BYTES_LIT("NOTE"), NUMBER(id),
+              bytes_of(always ? "ALWAYS" : "IF-FACTS"),
+              bytes_of(!wants_facts    ? "NONE"
+                       : c->needs_keys ? "KEYS"
+                                       : "SLOTS"));
+    const struct resp_value *reply = peer_read(primary);
+    struct pending p = {.note.id = id};
+    if (reply->count != 3 || reply->items[1].text.len != sizeof p.slots) return false;
+    p.note.group = (uint64_t)reply->items[0].integer;
+    memcpy(&p.slots, reply->items[1].text.data, sizeof p.slots);
+    p.bytes = reply->items[2].text.len;
+    buf_add(&c->facts, &p, sizeof p);
+    buf_add_bytes(&c->facts, reply->items[2].text);
+    c->asked_s = cli_now_s();
+    return true;
+}
+
+/* Every primary gets all facts, because only it knows which slots it has now. */
+static void check_facts(struct check *c, struct sink *sink, const struct slot_set *slots,
+                        struct bytes facts)
+{
     EACH_LANE (l, sink) {
-        PEER_SEND(l->peer, BYTES_LIT("SITE"), BYTES_LIT("CHECK"), bytes_view(slots, sizeof *slots),
-                  facts);
-        (void)peer_flush(l->peer);
-    }
-    EACH_LANE (l, sink) {
-        take_reply(c, peer_read(l->peer));
-        peer_forget(l->peer);
+        const struct resp_value *differing =
+            SINK_CALL(sink, l, 0, BYTES_LIT("SITE"), BYTES_LIT("CHECK"),
+                      bytes_view(slots, sizeof *slots), facts);
+        for (uint32_t i = 0; differing->type == RESP_ARRAY && i < differing->count; i++) {
+            bool asks_for_keys = differing->items[i].integer == SLOT_COUNT;
+            c->needs_keys |= asks_for_keys;
+            if (!asks_for_keys && c->found_s == 0) c->found_s = cli_now_s();
+        }
     }
 }
 
-bool check_begin_repair(struct check *c, struct sink *sink, struct slot_set *slots_out)
+void check_at_note(struct check *c, struct sink *sink, struct standby_note note, bool is_exact)
+{
+    struct pending p;
+    for (size_t at = 0; at < c->facts.len; at += sizeof p + p.bytes) {
+        uint8_t *start = c->facts.data + at;
+        memcpy(&p, start, sizeof p);
+        if (p.note.id != note.id || p.note.group != note.group) continue;
+        struct bytes rest = bytes_view(start + sizeof p, p.bytes), piece;
+        for (uint64_t size; is_exact && bytes_take(&rest, sizeof size, &piece);) {
+            memcpy(&size, piece.data, sizeof size);
+            if (bytes_take(&rest, size, &piece)) check_facts(c, sink, &p.slots, piece);
+        }
+        c->facts.len -= sizeof p + p.bytes;
+        memmove(start, start + sizeof p + p.bytes, c->facts.len - at);
+        return;
+    }
+}
+
+bool check_wants_repair(struct check *c)
 {
     double now_s = cli_now_s();
     if (c->found_s == 0 || now_s < c->found_s + GATHER_S || now_s < c->not_before_s) return false;
     c->not_before_s = now_s + REPAIR_REST_S * (1u << c->repairs);
     c->repairs += c->repairs < REPAIR_DOUBLINGS;
-    fprintf(stderr,
-            "the target differs from its source in %u slots. It sets its files aside, and they are "
-            "copied again: %s\n",
-            slot_set_count(&c->differing), slot_set_text(&c->differing).text);
-    site_set_aside(sink, SITE_DIFFERS);
-    if (!sink_is_ok(sink)) return false;
-    *slots_out = c->differing;
-    c->differing = (struct slot_set){{0}};
-    c->found_s = 0;
     return true;
 }
 
 void check_note_copied(struct check *c, struct sink *sink, const struct slot_set *slots)
 {
-    if (slot_set_count(slots) == 0) return;
-    for (size_t i = 0; i < COUNT_OF(slots->bits); i++)
-        c->differing.bits[i] &= ~slots->bits[i];
-    if (slot_set_count(&c->differing) == 0) c->found_s = 0;
-    /* A target of 0.2 replies with an error, and has no alert. */
+    c->found_s = 0;
+    check_forget_facts(c);
     EACH_LANE (l, sink) {
         (void)SINK_CALL(sink, l, l->db, BYTES_LIT("SITE"), BYTES_LIT("COPIED"),
                         bytes_view(slots, sizeof *slots));

@@ -1,27 +1,28 @@
-/* cli/copy/check.h: a follower's part in comparing a second site with its source
- * (node/data/site/compare.c). It hands the source's facts to the target, and decides when the slots that
- * differ are copied again. Only the follower's thread uses it. */
+/* cli/copy/check.h: compares a standby with its source. A primary of the source returns facts about
+ * its keys, and logs a note at that moment (node/data/site/notes.c). When the standby is exactly at
+ * that note, its primaries check the facts. */
 #ifndef MOON_CLI_COPY_CHECK_H
 #define MOON_CLI_COPY_CHECK_H
 
 #include "cli/copy/sink.h"
+#include "shard/rdb/standby_event.h"
 
 struct check {
-    bool is_off;     /* The target cannot check facts, or has refused some of the source's data. */
-    bool needs_keys; /* The target has other tag rules, and needs facts about each key. */
-    struct slot_set differing;
-    double found_s, not_before_s; /* found_s is 0 while no slot differs. */
+    bool needs_keys;  /* The target has other tag rules, and needs facts about each key. */
+    uint64_t asked;   /* Counts the notes that were asked only for facts. */
+    struct buf facts; /* Those whose notes have not passed yet. */
+    double asked_s, found_s, not_before_s; /* found_s is 0 while no slot differs. */
     uint32_t repairs;
 };
-/* Tells the source which facts to send. */
-void check_ask(const struct check *c, struct peer *source);
-/* Has the target check a landmark's facts about `slots`, of which it must have all earlier writes. */
-void check_facts(struct check *c, struct sink *sink, const struct slot_set *slots,
-                 struct bytes facts);
-/* Returns true, with the slots to copy again, if a repair is due. The target has then set its files
- * aside. */
-bool check_begin_repair(struct check *c, struct sink *sink, struct slot_set *slots_out);
-/* Tells the target that these slots were copied again, which ends its alert. */
+bool check_wants_facts(struct check *c);
+/* Asks a primary for a note: always, or only if it has facts. Returns true if it had some. */
+bool check_ask(struct check *c, struct peer *primary, uint64_t id, bool always, bool wants_facts);
+/* Drops the facts of that note, after checking them if the target is exactly there. */
+void check_at_note(struct check *c, struct sink *sink, struct standby_note note, bool is_exact);
+void check_forget_facts(struct check *c);
+/* Returns true once for a difference. The pause between two repairs doubles each time. */
+bool check_wants_repair(struct check *c);
+/* Tells the target that these slots are copied again, which ends its alert. */
 void check_note_copied(struct check *c, struct sink *sink, const struct slot_set *slots);
 
 #endif

@@ -1,12 +1,12 @@
 /* The cutover, which ends an import. The source pauses writes until the target has all of them and
  * the two were compared. Then the source refuses writes permanently, so that none goes to the old
  * server unnoticed, and the target resumes expiring and evicting keys. */
-#include "cli/copy/commits.h"
 #include "cli/copy/compare.h"
 #include "cli/copy/dead_letters.h"
-#include "cli/copy/import.h"
+#include "cli/copy/standby.h"
 
 #define NEAR_BYTES (1u << 20) /* Writes are paused only once the replication lag is below this. */
+#define NEAR_S 1.5
 #define APPROACH_S 30.0
 #define CATCH_UP_S 5.0
 #define SAMPLE_S 0.1
@@ -14,34 +14,45 @@
 #define LONG_PAUSE_MS "86400000"
 #define TOO_MANY_REPLICAS "9999"
 
-static bool await_lag(struct import *im, uint64_t bytes, double seconds)
+/* A pause of the writes does not hold back a transaction across nodes that has begun to commit. */
+static bool has_undecided(struct import *im)
 {
-    for (double end_s = cli_now_s() + seconds; cli_now_s() < end_s && !cli_interrupted;
-         cli_sleep(0.002)) {
-        if (feeds_lag(im) <= bytes) return true;
-        if (bytes > 0 || im->is_tracked) (void)feeds_follow_topology(im);
+    EACH_FEED (f, im) {
+        if (im->from_moon && im->from_cluster &&
+            (!feed_connect(f) ||
+             fields_number(PEER_CALL(&f->peer, "INFO", "txn")->text, "txn_across_undecided") > 0))
+            return true;
     }
     return false;
 }
 
-/* Waits until the transactions across nodes that a copy may have halved are whole in the target. */
-static bool await_commits(struct import *im)
+static bool is_within(struct import *im, uint64_t bytes)
 {
-    double end_s = cli_now_s() + CATCH_UP_S;
-    while (im->is_tracked && !commits_are_known()) {
-        if (cli_now_s() > end_s || cli_interrupted) return false;
-        (void)feeds_follow_topology(im);
-        (void)feeds_track(im);
-        if (!commits_are_known()) cli_sleep(0.05);
+    if (bytes == 0 && has_undecided(im)) return false;
+    if (!im->uses_wal) return feeds_lag(im) <= bytes;
+    double asked_s = cli_now_s();
+    im->hurries = bytes == 0;
+    bool follows =
+        standby_step(im->standby) == CLI_OK && standby_follows(im->standby, &(uint64_t){0});
+    im->hurries = false;
+    return follows && im->equal_s >= asked_s - (bytes > 0 ? NEAR_S : 0);
+}
+
+static bool await_lag(struct import *im, uint64_t bytes, double seconds)
+{
+    for (double end_s = cli_now_s() + seconds; cli_now_s() < end_s && !cli_interrupted;
+         cli_sleep(0.002)) {
+        if (bytes > 0) (void)feeds_follow_topology(im);
+        if (is_within(im, bytes)) return true;
     }
-    return true;
+    return false;
 }
 
 static bool report_all(struct import *im, const char *const *words)
 {
     bool ok = true;
     EACH_FEED (f, im) {
-        if (f->has_slots) ok &= peer_try(&f->peer, words)->type == RESP_SIMPLE;
+        ok &= feed_connect(f) && peer_try(&f->peer, words)->type == RESP_SIMPLE;
     }
     return ok;
 }
@@ -53,14 +64,13 @@ static bool is_settled(struct import *im)
 {
     bool settled = true;
     EACH_FEED (f, im) {
-        if (!f->has_slots) continue;
         settled &= bytes_is(fields_text(PEER_CALL(&f->peer, "INFO", "replication")->text, "role"),
                             "master");
         if (!im->from_cluster) break;
         struct members list = members_read(&f->peer, false);
         struct bytes ranges = list.self->ranges;
-        struct slot_set own = slot_set_parse(ranges, ' '), followed = follower_slots(f->follower);
-        settled &= memcmp(&own, &followed, sizeof own) == 0 &&
+        struct slot_set own = slot_set_parse(ranges, ' ');
+        settled &= memcmp(&own, &f->slots, sizeof own) == 0 &&
                    memchr(ranges.data, '[', ranges.len) == NULL;
         members_free(&list);
     }
@@ -69,10 +79,7 @@ static bool is_settled(struct import *im)
 
 static struct peer *any_source(struct import *im)
 {
-    EACH_FEED (f, im) {
-        if (f->has_slots) return &f->peer;
-    }
-    return &im->source;
+    return im->feeds.len > 0 ? &(*(struct feed **)(void *)im->feeds.data)->peer : &im->source;
 }
 
 /* Compares source and target. An expired key is counted until it is deleted, but a snapshot may
@@ -85,15 +92,14 @@ static enum cli_exit verify(struct import *im, bool compares_all, struct buf *sa
     uint64_t refused = im->refused;
     const char *trouble = NULL;
     EACH_FEED (f, im) {
-        if (f->has_slots) keys += fields_keys(PEER_CALL(&f->peer, "INFO", "keyspace")->text);
-        refused += f->follower->refused;
+        keys += fields_keys(PEER_CALL(&f->peer, "INFO", "keyspace")->text);
+        if (!im->uses_wal) refused += f->follower->refused;
     }
     double found = (double)sink_count_keys(target);
     c.names_only = found < keys && !compares_all;
     if (c.names_only) (void)REPORT_ALL(im, "CLIENT", "PAUSE", LONG_PAUSE_MS, "WRITE");
     for (uint32_t passes = 1u + c.names_only; passes > 0 && c.differing <= refused; passes--) {
         EACH_FEED (f, im) {
-            if (!f->has_slots) continue;
             compare_keys(&f->peer, target, compares_all || c.names_only ? 0 : seconds, &c);
             if (f->peer.failure != CLI_OK) trouble = f->peer.why;
         }
@@ -103,6 +109,7 @@ static enum cli_exit verify(struct import *im, bool compares_all, struct buf *sa
     compare_definitions(any_source(im), target, true, said);
     if (im->from_moon && im->epoch != 0)
         site_copy_users(any_source(im), &im->target, im->epoch, &im->users, said);
+    if (im->to.has_places) site_copy_backup_job(any_source(im), &im->target);
     if (!sink_is_ok(target)) trouble = target->entry.why;
     buf_addf(said,
              "the source has %s and the target %.0f; of %llu that were compared %llu "
@@ -132,29 +139,14 @@ static bool refuse_writes(struct import *im)
            REPORT_ALL(im, "CONFIG", "SET", "min-replicas-to-write", TOO_MANY_REPLICAS);
 }
 
-static uint32_t count_groups(struct import *im)
-{
-    uint32_t count = 0;
-    EACH_FEED (f, im) {
-        count += f->has_slots;
-    }
-    return count;
-}
-
 static enum cli_exit release_target(struct import *im, struct buf *said)
 {
-    bool has_commits = im->is_tracked && count_groups(im) > 1;
     feeds_stop(im);
-    if (has_commits && !commits_are_known())
-        buf_addf(said,
-                 "WARNING: transactions across nodes may be in part, because keys were copied "
-                 "while some were unfinished, or just before the end\n");
-    bool is_whole = commits_finish(&im->target, im->epoch, said);
     if (im->to.is_kept && !SITE_CHANGE(&im->target, said, "PROMOTE")) {
         buf_addf(said, "the target is still a standby: run `moonctl import cutover --force`\n");
         return CLI_FAILED;
     }
-    is_whole &= dead_letters_finish_import(&im->target, said);
+    bool is_whole = dead_letters_finish_import(&im->target, said);
     if (import_set_mode(&im->target, "no")) return is_whole ? CLI_OK : CLI_FAILED;
     buf_addf(said, "a node of the target is still in import-mode, and expires nothing: run "
                    "`moonctl import cutover --force` when it is back\n");
@@ -184,13 +176,6 @@ enum cli_exit import_cut_over(struct import *im, bool compares_all, struct buf *
                        "import status`\n");
         return CLI_REFUSED;
     }
-    if (!await_commits(im)) {
-        buf_addf(said,
-                 "a primary of the source does not serve, or a transaction across nodes has been "
-                 "unfinished since keys were copied: see `moonctl health` and `moonctl cluster "
-                 "transactions` at the source\n");
-        return CLI_REFUSED;
-    }
     double paused_s = cli_now_s();
     enum cli_exit code = check_in_pause(im, compares_all, said);
     bool is_closed = code == CLI_OK && im->from.is_kept &&
@@ -211,8 +196,6 @@ enum cli_exit import_cut_over(struct import *im, bool compares_all, struct buf *
         buf_addf(said, "no cutover: the source takes writes again, and is still followed\n");
         return code;
     }
-    (void)feeds_track(im);
-    (void)await_commits(im); /* A failover may have caused a copy. The report says if it fails. */
     code = release_target(im, said);
     buf_addf(said,
              "cut over; nobody could write for %.0f ms. Send the clients to the target now.\n%s\n",
@@ -220,36 +203,22 @@ enum cli_exit import_cut_over(struct import *im, bool compares_all, struct buf *
              is_closed ? "The source refuses writes, also after a restart, until `SITE OPEN`."
              : refuses ? "The source refuses writes until `CONFIG SET min-replicas-to-write 0`."
                        : "The source holds writes for a day, or until `CLIENT UNPAUSE`.");
+    if (code == CLI_OK && im->uses_wal) standby_drop_slot(im->standby);
     return code;
-}
-
-/* No follower writes a slot while it moves key by key. */
-static void report_moving_slots(struct import *im, struct buf *said)
-{
-    struct slot_set moving = im->copied;
-    EACH_FEED (f, im) {
-        struct slot_set followed = follower_slots(f->follower);
-        for (size_t i = 0; i < COUNT_OF(moving.bits); i++)
-            moving.bits[i] &= ~followed.bits[i];
-    }
-    if (slot_set_count(&moving) > 0)
-        buf_addf(said,
-                 "WARNING: the slots %s were moving at the source, or had no owner. Their keys may "
-                 "be missing or old\n",
-                 slot_set_text(&moving).text);
 }
 
 enum cli_exit import_break_off(struct import *im, struct buf *said)
 {
-    if (im->to.is_kept) site_report_missing(&im->target, said);
-    if (im->is_tracked) report_moving_slots(im, said);
-    if (im->feeds.len == 0)
+    bool is_placed = im->to.resumes;
+    if (is_placed && !standby_finish(im, said)) return CLI_FAILED;
+    if (im->to.is_kept) site_report_missing(&im->target, im->equal_ms, said);
+    if (!is_placed && (im->feeds.len == 0 || (im->from_moon && im->from_cluster)))
         buf_addf(said, "WARNING: the import did not end in a cutover, so its last transactions may "
                        "be in part\n");
     EACH_FEED (f, im) {
         if (!im->to.is_kept && f->follower->state == FOLLOWER_COPIES)
             buf_addf(said, "WARNING: the slots %s were being copied, and are incomplete\n",
-                     slot_set_text(&f->follower->slots).text);
+                     slot_set_text(&f->slots).text);
     }
     buf_addf(said,
              "the target is on its own now, without a comparison. The source was left as it is.\n");

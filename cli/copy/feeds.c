@@ -1,14 +1,12 @@
-/* Runs one follower thread for each primary of the source. When a primary is replaced, its follower
- * is redirected. The followers of a Moon cluster hand moving slots over to each other. With other
- * sources, a follower whose slots change is replaced and copies them again, because their streams
- * do not show in which order a key left one primary and reached the other. */
+/* Keeps a feed for each primary of the source, with a follower thread unless the import has a standby.
+ * When a primary is replaced, its follower is redirected. One whose slots change is replaced and copies
+ * them again, because the streams do not show in which order a key left one primary and reached the
+ * other. */
 #include <stdio.h>
 
-#include "cli/copy/commits.h"
 #include "cli/copy/import.h"
 
 #define SILENT_REST_S 300.0
-#define AGE_ERROR_S 0.02 /* A node reads its clock once for many commands. */
 
 static void aim(struct feed *f, const struct target *at)
 {
@@ -23,13 +21,16 @@ static void start_feed(struct import *im, const struct member *m, const struct t
 {
     struct feed *f = mem_zalloc(MEM_CONN, sizeof *f);
     memcpy(f->id, m->id, sizeof f->id);
-    f->has_slots = m->slots > 0;
+    f->slots = *slots;
+    f->is_of_cluster = im->from_cluster;
     f->peer = PEER("import");
     aim(f, at);
+    buf_add(&im->feeds, &f, sizeof(struct feed *));
+    if (im->uses_wal) return;
     f->follower = mem_alloc(MEM_CONN, sizeof *f->follower);
     *f->follower = (struct follower){.to = im->target.target,
                                      .slots = *slots,
-                                     .is_tracked = im->is_tracked,
+                                     .rules = &im->tag_rules,
                                      .epoch = im->epoch,
                                      .source_name = im->from.name,
                                      .equal_s = &im->equal_s,
@@ -38,25 +39,25 @@ static void start_feed(struct import *im, const struct member *m, const struct t
                                      .skips_refused = im->skips_refused};
     for (size_t i = 0; i < COUNT_OF(slots->bits); i++)
         f->follower->overwrites |= (slots->bits[i] & im->copied.bits[i]) != 0;
-    f->follower->overwrites |= im->is_tracked && m->slots == 0;
     slot_set_unite(&im->copied, slots);
     if (!follower_start(f->follower, at)) mem_die(sizeof *f);
-    buf_add(&im->feeds, &f, sizeof(struct feed *));
 }
 
 static void end_feed(struct import *im, struct feed *f)
 {
-    follower_stop(f->follower);
-    im->refused += f->follower->refused;
+    if (f->follower != NULL) {
+        follower_stop(f->follower);
+        im->refused += f->follower->refused;
+        mem_free(MEM_CONN, f->follower, sizeof *f->follower);
+    }
     peer_close(&f->peer);
-    mem_free(MEM_CONN, f->follower, sizeof *f->follower);
     mem_free(MEM_CONN, f, sizeof *f);
 }
 
 void feeds_stop(struct import *im)
 {
     EACH_FEED (f, im) {
-        f->follower->stops = true;
+        if (f->follower != NULL) f->follower->stops = true;
     }
     EACH_FEED (f, im) {
         end_feed(im, f);
@@ -64,13 +65,13 @@ void feeds_stop(struct import *im)
     im->feeds.len = 0;
 }
 
-static bool connect_feed(struct feed *f)
+bool feed_connect(struct feed *f)
 {
     peer_forget(&f->peer);
     if (f->peer.link.fd >= 0 && f->peer.failure == CLI_OK) return true;
     if (!peer_connect(&f->peer)) return false;
-    if (f->follower->from_cluster) peer_ask_node_only(&f->peer);
-    if (f->follower->from_cluster) (void)PEER_TRY(&f->peer, "READONLY");
+    if (f->is_of_cluster) peer_ask_node_only(&f->peer);
+    if (f->is_of_cluster) (void)PEER_TRY(&f->peer, "READONLY");
     return f->peer.failure == CLI_OK;
 }
 
@@ -89,7 +90,7 @@ static struct peer *reach_feed(struct import *im, bool had_failed)
 {
     EACH_FEED (f, im) {
         if ((f->peer.failure != CLI_OK) != had_failed) continue;
-        bool is_member = connect_feed(f) && is_of_source(im, &f->peer);
+        bool is_member = feed_connect(f) && is_of_source(im, &f->peer);
         f->has_left = !is_member && f->peer.failure == CLI_OK;
         if (is_member) return &f->peer;
     }
@@ -123,7 +124,7 @@ static struct peer *reach_informed(struct import *im)
     struct peer *p = feeds_reach_source(im);
     if (p == NULL || !im->from_cluster || !says_cluster_is_down(p)) return p;
     EACH_FEED (f, im) {
-        if (&f->peer == p || f->peer.failure != CLI_OK || !connect_feed(f) ||
+        if (&f->peer == p || f->peer.failure != CLI_OK || !feed_connect(f) ||
             !is_of_source(im, &f->peer) || says_cluster_is_down(&f->peer) ||
             f->peer.failure != CLI_OK)
             continue;
@@ -162,28 +163,6 @@ static struct member *primary_with(const struct members *list, const struct slot
     return NULL;
 }
 
-/* Finds the current primary of each followed group. Nodes that are still primaries are matched
- * first. */
-static void match_groups(const struct members *list, struct feed **feeds, size_t count,
-                         struct member **out)
-{
-    for (size_t i = 0; i < count; i++) {
-        struct member *m = members_find(list, feeds[i]->id);
-        out[i] = m != NULL && m->primary_id[0] == 0 ? m : NULL;
-    }
-    for (size_t i = 0; i < count; i++) {
-        if (out[i] != NULL) continue;
-        const struct member *m = members_find(list, feeds[i]->id);
-        struct slot_set slots = follower_slots(feeds[i]->follower);
-        struct member *heir = m != NULL                    ? members_find(list, m->primary_id)
-                              : slot_set_count(&slots) > 0 ? primary_with(list, &slots)
-                                                           : NULL;
-        for (size_t k = 0; k < count; k++)
-            if (out[k] == heir) heir = NULL;
-        out[i] = heir;
-    }
-}
-
 static bool follow_members(struct import *im, const struct members *list, const struct peer *asked)
 {
     struct buf before = im->feeds;
@@ -198,9 +177,8 @@ static bool follow_members(struct import *im, const struct members *list, const 
     struct feed **feeds = (void *)before.data;
     for (size_t i = 0; i < list->count; i++)
         slots[i] = slots_of(list, &list->all[i]);
-    if (im->is_tracked) match_groups(list, feeds, count, owners);
-    for (size_t i = 0; i < count && !im->is_tracked; i++)
-        owners[i] = primary_with(list, &feeds[i]->follower->slots);
+    for (size_t i = 0; i < count; i++)
+        owners[i] = primary_with(list, &feeds[i]->slots);
     buf_init(&im->feeds, MEM_CONN);
     for (size_t i = 0; i < count; i++) {
         same &= owners[i] != NULL;
@@ -209,16 +187,16 @@ static bool follow_members(struct import *im, const struct members *list, const 
             continue;
         }
         aim(feeds[i], address_of(list, owners[i], &copy));
-        follower_redirect(feeds[i]->follower, &feeds[i]->peer.target);
+        if (!im->uses_wal) follower_redirect(feeds[i]->follower, &feeds[i]->peer.target);
         buf_add(&im->feeds, &feeds[i], sizeof(struct feed *));
         memcpy(feeds[i]->id, owners[i]->id, sizeof feeds[i]->id);
-        feeds[i]->has_slots = owners[i]->slots > 0;
         feeds[i]->has_left = false;
     }
+    im->source_members.len = 0;
     EACH_MEMBER (m, list) {
-        /* With slot tracking, also follow a primary without slots, which may get some at any
-         * time. */
-        bool needs_feed = m->slots > 0 || (im->is_tracked && m->primary_id[0] == 0 && !m->failed);
+        const struct target *at = address_of(list, m, &copy);
+        bool needs_feed = m->slots > 0;
+        if (list->cluster) buf_addf(&im->source_members, "%s:%u ", at->host, at->port);
         for (size_t i = 0; i < count; i++)
             needs_feed &= owners[i] != m;
         same &= !needs_feed;
@@ -246,14 +224,18 @@ static bool describes_source(const struct import *im, const struct members *list
 bool feeds_follow_topology(struct import *im)
 {
     EACH_FEED (f, im) {
-        f->had_given_up = f->follower->state == FOLLOWER_FAILED;
+        f->had_given_up = !im->uses_wal && f->follower->state == FOLLOWER_FAILED;
     }
     if (!im->from_cluster && !im->from_moon && im->feeds.len > 0) return true;
     struct peer *asked = reach_informed(im);
     if (asked == NULL) return false;
     struct members list = members_read(asked, false);
     bool known = describes_source(im, &list, asked);
-    bool is_reshaped = known && list.cluster != im->from_cluster;
+    struct tag_rules rules =
+        known && list.cluster && im->from_moon ? tag_rules_of(asked) : im->tag_rules;
+    known &= asked->failure == CLI_OK;
+    bool is_reshaped =
+        known && (list.cluster != im->from_cluster || !tag_rules_equal(&rules, &im->tag_rules));
     bool same = known && !is_reshaped && follow_members(im, &list, asked);
     if (is_reshaped && im->from_moon) note_new_shape(im, asked);
     members_free(&list);
@@ -263,9 +245,7 @@ bool feeds_follow_topology(struct import *im)
 bool feeds_have_all_left(struct import *im)
 {
     EACH_FEED (f, im) {
-        struct slot_set slots = follower_slots(f->follower);
-        /* A stream that has not given its slots away has more to tell, or its follower gives up. */
-        if (!f->has_left || (im->is_tracked && slot_set_count(&slots) > 0)) return false;
+        if (!f->has_left) return false;
     }
     return im->from_cluster && im->feeds.len > 0;
 }
@@ -276,11 +256,11 @@ static void track_lag(struct import *im, double asked_s, uint64_t lag)
 {
     EACH_FEED (f, im) {
         /* A failover since the last poll has begun a new stream, in which the goal means nothing. */
-        if (f->has_slots && f->end < f->goal) lag = UINT64_MAX;
+        if (f->end < f->goal) lag = UINT64_MAX;
     }
     bool is_reached = lag != UINT64_MAX;
     EACH_FEED (f, im) {
-        is_reached &= !f->has_slots || f->follower->applied >= f->goal;
+        is_reached &= f->follower->applied >= f->goal;
     }
     if (is_reached) im->equal_s = lag == 0 ? asked_s : im->goal_s > 0 ? im->goal_s : im->equal_s;
     if (!is_reached && lag != UINT64_MAX) return;
@@ -304,10 +284,8 @@ uint64_t feeds_lag(struct import *im)
 {
     uint64_t lag = im->feeds.len > 0 ? 0 : UINT64_MAX;
     EACH_FEED (f, im) {
-        struct slot_set slots = follower_slots(f->follower);
-        if (!f->has_slots && slot_set_count(&slots) == 0) continue;
         struct bytes info =
-            connect_feed(f) ? PEER_CALL(&f->peer, "INFO", "replication")->text : BYTES_LIT("");
+            feed_connect(f) ? PEER_CALL(&f->peer, "INFO", "replication")->text : BYTES_LIT("");
         double first = fields_number(info, "repl_backlog_first_byte_offset");
         f->end =
             first > 0 ? (uint64_t)(first - 1 + fields_number(info, "repl_backlog_histlen")) : 0;
@@ -319,43 +297,11 @@ uint64_t feeds_lag(struct import *im)
     return lag;
 }
 
-/* True if the primary may have a prepared part of a transaction across nodes that is this old. */
-static bool has_old_part(struct peer *p, double age_s)
-{
-    if (fields_number(PEER_CALL(p, "INFO", "txn")->text, "txn_across_undecided") == 0)
-        return p->failure != CLI_OK;
-    const struct resp_value *parts = PEER_TRY(p, "CLUSTER", "TRANSACTIONS");
-    bool has = parts->type != RESP_ARRAY;
-    for (const struct resp_value *part = parts->items; !has && part < parts->items + parts->count;
-         part++)
-        has = bytes_is(fields_get(part, "stage")->text, "prepared") &&
-              (double)fields_get(part, "age-ms")->integer / 1000 + AGE_ERROR_S >= age_s;
-    return has;
-}
-
-/* Returns false if a primary does not serve. The end of its stream then need not be its group's. */
-static bool ask_groups(struct import *im, double asked_s)
-{
-    bool awaits_parts = !commits_are_known(), has_parts = false;
-    double age_s = asked_s - commits_copied_s();
-    EACH_FEED (f, im) {
-        if (!f->has_slots) continue;
-        struct slot_set slots = follower_slots(f->follower);
-        slot_set_unite(&im->copied, &slots);
-        if (!connect_feed(f) || peer_ask_office(&f->peer) != OFFICE_SERVES) return false;
-        has_parts = has_parts || (awaits_parts && has_old_part(&f->peer, age_s));
-    }
-    if (awaits_parts && !has_parts) commits_note_applied(asked_s);
-    return true;
-}
-
 uint64_t feeds_track(struct import *im)
 {
     double asked_s = cli_now_s();
-    bool all_serve = !im->is_tracked || ask_groups(im, asked_s);
     uint64_t lag = feeds_lag(im);
-    track_lag(im, asked_s, all_serve ? lag : UINT64_MAX);
-    commits_note_equal(im->equal_s);
+    track_lag(im, asked_s, lag);
     return lag;
 }
 
@@ -365,7 +311,6 @@ void feeds_describe(struct import *im, struct buf *out)
     EACH_FEED (f, im) {
         struct follower *w = f->follower;
         uint64_t applied = w->applied;
-        if (!f->has_slots) continue;
         (void)pthread_mutex_lock(&w->lock);
         buf_addf(out, "%s:%u %s %s %llu %lld %llu %s\n", f->host, f->peer.target.port,
                  slot_set_text(&w->slots).text, states[w->state], (unsigned long long)w->keys,

@@ -8,11 +8,11 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#include "cli/copy/commits.h"
-#include "cli/copy/source_rules.h"
+#include "cli/copy/standby.h"
 #include "cli/output.h"
 #include "shard/base/num.h"
 #include "shard/base/rng.h"
+#include "shard/base/sha.h"
 #include "shard/base/xxh3.h"
 
 #define USAGE "moonctl import follow|status|cutover [SOURCE] [OPTION…]"
@@ -54,6 +54,31 @@ static void publish(struct peer *target, const char *channel, struct bytes text)
     peer_close(&p);
 }
 
+/* Returns the next message on a subscribed connection. Its data is NULL if none arrived in time. */
+static struct bytes channel_next(struct peer *p, int wait_ms)
+{
+    peer_forget(p);
+    if (p->link.used == p->link.in.len && !peer_receive(p, wait_ms)) cli_sleep(wait_ms / 1000.0);
+    const struct resp_value *push =
+        p->failure == CLI_OK && p->link.used < p->link.in.len ? peer_read(p) : NULL;
+    return push != NULL && push->count == 3 && bytes_is(push->items[0].text, "message")
+               ? push->items[2].text
+               : bytes_view(NULL, 0);
+}
+
+/* Ends the declared job of a site that is no standby any more. Returns true if one is left. */
+static bool has_job(const struct peer *target, const struct site *site)
+{
+    struct peer p = {.verb = "import", .target = target->target, .link.fd = -1};
+    const struct resp_value *job =
+        site->has_places && peer_connect(&p) ? PEER_TRY(&p, "SITE", "JOB", "standby") : NULL;
+    bool has = job != NULL && job->type == RESP_BULK && job->text.len > 0;
+    if (has && !site_of(&p).is_standby)
+        has = PEER_TRY(&p, "SITE", "JOB", "standby", "")->type != RESP_SIMPLE;
+    peer_close(&p);
+    return has;
+}
+
 /* ---- moonctl import follow */
 
 struct address {
@@ -83,14 +108,11 @@ static void answer(struct import *im, struct bytes number, int code, struct byte
 
 static enum cli_exit cut_over(struct import *im, bool compares_all, bool is_late, struct buf *said)
 {
-    if (is_late || im->lookout.leaves_source) {
+    if (is_late) {
         buf_addf(said, SAID_LATE);
         return CLI_REFUSED;
     }
-    im->lookout.needs_source = true;
-    enum cli_exit code = import_cut_over(im, compares_all, said);
-    im->lookout.needs_source = false;
-    return code;
+    return import_cut_over(im, compares_all, said);
 }
 
 /* Handles a `status` or `cutover` request. Returns whether the import is over. */
@@ -98,8 +120,12 @@ static bool serve(struct import *im, struct bytes request, bool is_late, enum cl
 {
     struct bytes number = fields_cut(&request, ' ');
     struct buf said = {.tag = MEM_CONN};
+    size_t feeds = im->feeds.len;
     answer(im, number, -1, BYTES_LIT(""));
-    if (bytes_is(request, "status")) {
+    if (bytes_is(request, "status") && im->uses_wal) {
+        *code_out = standby_follows(im->standby, &(uint64_t){0}) ? CLI_OK : CLI_UNHEALTHY;
+        standby_describe(im->standby, &said);
+    } else if (bytes_is(request, "status")) {
         *code_out = feeds_lag(im) == UINT64_MAX ? CLI_UNHEALTHY : CLI_OK;
         feeds_describe(im, &said);
     } else {
@@ -112,7 +138,7 @@ static bool serve(struct import *im, struct bytes request, bool is_late, enum cl
     }
     answer(im, number, (int)*code_out, buf_bytes(&said));
     buf_free(&said);
-    return im->feeds.len == 0 && !bytes_is(request, "status");
+    return im->feeds.len == 0 && feeds > 0 && !bytes_is(request, "status");
 }
 
 /* Remembers the target's members. Returns false if the node knows of no slots, because it has left
@@ -151,21 +177,23 @@ static void listen_on_target(struct following *w)
     peer_close(&w->asked);
     w->asked.target = p->target;
     (void)PEER_CALL(p, "SUBSCRIBE", IMPORT_CHANNEL);
-    lookout_aim(&w->im->lookout, &p->target);
     EACH_FEED (f, w->im) {
+        if (f->follower == NULL) break;
         (void)pthread_mutex_lock(&f->follower->lock);
         f->follower->to = p->target;
         (void)pthread_mutex_unlock(&f->follower->lock);
     }
 }
 
-static void watch_target(struct following *w)
+/* Returns false if the target was promoted, or follows another import. */
+static bool watch_target(struct following *w)
 {
     bool is_lost = w->im->target.failure != CLI_OK;
     if (!is_lost &&
         ((w->asked.link.fd >= 0 && w->asked.failure == CLI_OK) || peer_connect(&w->asked)))
         is_lost = !note_members(w, &w->asked);
     if (is_lost) listen_on_target(w);
+    return is_lost || w->im->epoch == 0 || site_of(&w->asked).epoch <= w->im->epoch;
 }
 
 /* Prints each new error of a follower once. Returns an exit code if the import cannot go on. */
@@ -174,17 +202,17 @@ static enum cli_exit report_troubles(struct import *im, uint64_t *keys_out)
     enum cli_exit code = CLI_OK;
     EACH_FEED (f, im) {
         struct follower *w = f->follower;
-        /* A primary without slots may have left the source. It may have lost them since the
-         * topology was read, so only a failure from before that counts. */
-        bool failed = w->state == FOLLOWER_FAILED && f->has_slots;
+        if (w == NULL) break;
+        /* The primary may have left the source since the topology was read, so only a failure from
+         * before that counts. */
+        bool failed = w->state == FOLLOWER_FAILED;
         *keys_out += w->keys;
         if (failed && !f->had_given_up) continue;
         (void)pthread_mutex_lock(&w->lock);
-        if (w->why[0] != 0 && (failed || strcmp(f->last_trouble, w->why) != 0)) cli_progress_end();
         if (failed)
             code = cli_fail(w->failure, NULL, "import: %s", w->why);
         else if (w->why[0] != 0 && strcmp(f->last_trouble, w->why) != 0)
-            fprintf(stderr, "%s; trying again\n", w->why);
+            (void)cli_fail(CLI_FAILED, NULL, "import: %s; trying again", w->why);
         memcpy(f->last_trouble, w->why, sizeof f->last_trouble);
         (void)pthread_mutex_unlock(&w->lock);
     }
@@ -202,6 +230,7 @@ static void copy_users(struct following *w)
     w->users_s = cli_now_s() + USERS_S;
     struct peer *source = feeds_reach_source(im);
     if (source != NULL) site_copy_users(source, &im->target, im->epoch, &im->users, &said);
+    if (source != NULL && im->to.has_places) site_copy_backup_job(source, &im->target);
     if (said.len > 0 && xxh3(buf_bytes(&said)) != w->users_reported)
         fprintf(stderr, "%.*s", BYTES_ARG(buf_bytes(&said)));
     w->users_reported = xxh3(buf_bytes(&said));
@@ -213,21 +242,27 @@ static bool look(struct following *w, bool compares_all, enum cli_exit *code_out
 {
     struct import *im = w->im;
     uint64_t keys = 0;
-    watch_target(w);
+    *code_out = CLI_REFUSED;
+    if (!watch_target(w)) return true;
     (void)feeds_follow_topology(im);
-    uint64_t lag = feeds_track(im);
+    uint64_t lag = !im->uses_wal                         ? feeds_track(im)
+                   : standby_follows(im->standby, &keys) ? 0
+                                                         : UINT64_MAX;
     *code_out = report_troubles(im, &keys);
     if (*code_out != CLI_OK) return true;
     if (lag != UINT64_MAX) copy_users(w);
+    if (lag != UINT64_MAX) cli_job_is_well();
     if (lag == UINT64_MAX)
         cli_progress("%llu keys copied", (unsigned long long)keys);
+    else if (im->uses_wal)
+        cli_progress("following, %.1f s behind", im->equal_s > 0 ? cli_now_s() - im->equal_s : 0);
     else
         cli_progress("following, %llu bytes behind", (unsigned long long)lag);
-    if (lag > NEAR_BYTES || w->was_near) return false;
-    if (im->is_tracked && im->equal_s <= commits_copied_s()) return false;
+    if (lag > NEAR_BYTES || w->was_near || (im->uses_wal && im->equal_s == 0)) return false;
     w->was_near = true;
     cli_progress_end();
-    printf("copied %s, and changes follow.%s\n", keys_text(keys).text,
+    printf("%s%s, and changes follow.%s\n", im->resumes && keys == 0 ? "resumed" : "copied ",
+           im->resumes && keys == 0 ? "" : keys_text(keys).text,
            im->cuts_over ? "" : " `moonctl import cutover` ends that.");
     (void)fflush(stdout);
     if (im->cuts_over)
@@ -243,65 +278,80 @@ static enum cli_exit make_standby(struct import *im)
     struct buf said = {.tag = MEM_CONN};
     char epoch[24];
     snprintf(epoch, sizeof epoch, "%llu", (unsigned long long)im->to.epoch);
-    bool ok = SITE_CHANGE(&im->target, &said, "FOLLOW", epoch, im->from.name,
-                          im->is_way_back ? "CLOSED" : NULL);
+    bool ok = im->resumes ? SITE_CHANGE(&im->target, &said, "RESUME", epoch, im->from.name)
+                          : SITE_CHANGE(&im->target, &said, "FOLLOW", epoch, im->from.name,
+                                        im->is_way_back ? "CLOSED" : NULL);
     enum cli_exit code =
         ok ? CLI_OK : cli_fail(CLI_REFUSED, NULL, "import: %.*s", BYTES_ARG(buf_bytes(&said)));
     buf_free(&said);
     im->epoch = im->to.epoch + 1;
-    if (!ok || !im->sets_aside) return code;
+    /* A former source keeps no WAL for the site that it now follows. */
+    if (ok && im->is_way_back)
+        (void)PEER_TRY(&im->target, "CDC.SLOT", "DROP", standby_name(&im->from));
+    if (!ok || (!im->sets_aside && !(im->uses_wal && im->is_way_back && !im->to.is_standby)))
+        return code;
     struct sink *sink = sink_open(&im->target);
     site_attach(sink, im->epoch);
-    follower_set_aside(sink, SITE_KEEPS_ALL, 0);
+    follower_set_aside(sink, im->sets_aside ? SITE_KEEPS_ALL : SITE_PRECAUTION, 0);
     code = peer_check(&sink->entry);
     sink_close(sink);
-    if (code == CLI_OK) puts("the target has set its files aside: `moonctl data list` shows them");
+    if (code == CLI_OK && im->sets_aside)
+        puts("the target has set its files aside: `moonctl data list` shows them");
     return code;
 }
 
-/* Leaves whole transactions behind an import that ends without a cutover. */
-static void finish_commits(struct import *im)
+static enum cli_exit bring_rules(struct import *im)
 {
-    struct buf said = {.tag = MEM_CONN};
-    bool is_whole = commits_finish(&im->target, im->epoch, &said);
-    (void)is_whole; /* The import fails anyway, and `said` has the reason. */
-    if (said.len > 0) fprintf(stderr, "%.*s", BYTES_ARG(buf_bytes(&said)));
-    buf_free(&said);
-}
-
-static enum cli_exit prepare_sites(struct import *im)
-{
-    enum cli_exit code = im->to.is_kept ? make_standby(im) : CLI_OK;
-    if (code != CLI_OK) return code;
     struct members target = members_read(&im->target, false);
     if (target.cluster) tag_rules_bring(&im->target, &im->tag_rules);
-    source_rules_were_brought(&im->tag_rules);
     members_free(&target);
-    if (im->is_tracked) (void)PEER_TRY(&im->source, "SITE", "FOLLOWED");
-    return CLI_OK;
+    return peer_check(&im->target);
 }
 
-/* Ends the followers of a source that has changed its shape. The next look starts new ones, which
- * copy over the target's keys. The target learns the source's name anew, as that has changed too. */
+/* The target lifts the rules that its source has lifted. It keeps those that only it has had. */
+static void lift_rules(struct import *im, const struct tag_rules *before)
+{
+    for (struct bytes rest = tag_rules_text(before); rest.len > 0 && im->from_cluster;) {
+        struct bytes rule = tag_rules_next(&rest);
+        if (tag_rules_has(&im->tag_rules, rule)) continue;
+        PEER_SEND(&im->target, BYTES_LIT("CLUSTER"), BYTES_LIT("TAGRULES"), BYTES_LIT("DEL"), rule,
+                  BYTES_LIT("FORCE"));
+        (void)peer_read(&im->target);
+    }
+}
+
+/* Follows a change of the source's shape or tag rules. Followers are ended, and the next look starts
+ * new ones, which copy over the target's keys. The target learns the source's name anew, as that may
+ * have changed too. */
 static enum cli_exit reshape(struct following *w)
 {
     struct import *im = w->im;
     const struct site from = site_of(&im->source);
+    const struct tag_rules before = im->tag_rules;
+    struct members list = members_read(&im->source, false);
     enum cli_exit code = CLI_OK;
     im->is_reshaped = false;
     if (im->source.failure == CLI_OK && site_names_match(from.name, im->from.name) &&
         peer_connect(&im->target)) {
+        bool is_renamed = strcmp(from.name, im->from.name) != 0;
         feeds_stop(im);
-        finish_commits(im);
         im->from = from;
         im->to.epoch = im->epoch;
         im->sets_aside = im->is_way_back = false;
-        import_take_shape(im, !im->from_cluster);
+        im->resumes = im->uses_wal;
+        import_take_shape(im, list.cluster);
         cli_progress_end();
-        fprintf(stderr, "the source has become %s, and is copied again\n",
-                im->from_cluster ? "a cluster" : "a single node");
-        code = prepare_sites(im);
+        if (!im->uses_wal)
+            fprintf(stderr, "the source has %s, and is copied again\n",
+                    !is_renamed    ? "other tag rules"
+                    : list.cluster ? "become a cluster"
+                                   : "become a single node");
+        if (is_renamed && im->to.is_kept) code = make_standby(im);
+        lift_rules(im, &before);
+        if (code == CLI_OK) code = bring_rules(im);
+        if (im->uses_wal) standby_reconnect(im->standby);
     }
+    members_free(&list);
     listen_on_target(w);
     return code;
 }
@@ -313,27 +363,29 @@ static struct bytes next_request(struct following *w)
         w->since_s = w->read_s;
         w->read_s = cli_now_s();
     }
-    return channel_next(&w->im->target, 20);
+    return channel_next(&w->im->target, w->im->uses_wal ? 0 : 20);
 }
 
 static enum cli_exit follow(struct import *im, bool compares_all)
 {
     struct following w = {.im = im, .members.tag = MEM_CONN, .asked = PEER("import")};
-    enum cli_exit code = prepare_sites(im);
+    enum cli_exit code = im->to.is_kept ? make_standby(im) : CLI_OK;
     bool over = false;
+    if (code == CLI_OK) code = bring_rules(im);
     if (code != CLI_OK) return code;
-    if (!import_set_mode(&im->target, "yes"))
+    if (!import_set_mode(&im->target, "yes") && !im->uses_wal)
         return cli_fail(CLI_REFUSED, NULL,
                         "import: CONFIG SET import-mode fails on a node of the target");
     cli_catch_stop();
-    lookout_start(&im->lookout, &im->target.target);
-    im->source.link.interrupted = im->source.target.gives_up = &im->lookout.leaves_source;
+    if (im->uses_wal) im->standby = standby_new(im);
     listen_on_target(&w);
     w.read_s = cli_now_s();
     for (double look_s = 0; !over && !cli_interrupted;) {
         struct bytes request = look_s == 0 ? bytes_view(NULL, 0) : next_request(&w);
         if (request.data != NULL)
             over = serve(im, request, cli_now_s() > w.since_s + LATE_S, &code);
+        if (!over && im->uses_wal && look_s != 0 && request.data == NULL)
+            over = (code = standby_step(im->standby)) != CLI_OK;
         /* An operator who asks for the status may be about to remove a node. */
         if (over || (request.data == NULL && cli_now_s() < look_s)) continue;
         look_s = cli_now_s() + (w.was_near ? LOOK_S : LOOK_S / 5);
@@ -344,20 +396,24 @@ static enum cli_exit follow(struct import *im, bool compares_all)
         look_s = 0;
     }
     cli_progress_end();
-    lookout_stop(&im->lookout);
+    standby_free(im->standby);
     buf_free(&w.members);
     peer_close(&w.asked);
-    if (over && im->feeds.len == 0) return code;
+    if (over && code == CLI_OK) return code;
     feeds_stop(im);
-    finish_commits(im);
-    if (over && im->epoch != 0 && peer_connect(&im->target) &&
-        site_of(&im->target).epoch > im->epoch)
+    const struct site now = over && peer_connect(&im->target) ? site_of(&im->target) : im->to;
+    if (im->epoch != 0 && now.epoch > im->epoch && !now.is_standby) {
+        puts("the target was promoted, and is no longer the standby of this import");
+        return CLI_OK;
+    }
+    if (cli_is_job()) return code;
+    if (im->epoch != 0 && now.epoch > im->epoch)
         return cli_fail(
             CLI_REFUSED, NULL,
             "import: ended, because the target is no longer the standby of this import");
     return cli_fail(
         over ? code : CLI_FAILED,
-        "`moonctl import follow … --replace` begins again; `moonctl import cutover --force` lets "
+        "`moonctl import follow … --replace` goes on; `moonctl import cutover --force` lets "
         "the target go on as it is.",
         "import: ended without a cutover; the target stays in import-mode, and expires nothing");
 }
@@ -434,30 +490,34 @@ static enum cli_exit ask_follower(struct import_args *a, enum action action)
                                          : "cutover";
     double timeout_s = a->im.target.target.timeout_s;
     double confirm_s = timeout_s > 0 ? timeout_s / 2 : CONFIRM_S;
-    enum cli_exit code = request(&a->im.target, word, confirm_s, &said);
+    a->im.to = site_of(&a->im.target);
+    /* A standby shuts its import out by itself. */
+    enum cli_exit code = a->forces && a->im.to.is_standby
+                             ? CLI_NOT_FOUND
+                             : request(&a->im.target, word, confirm_s, &said);
     /* An import that has stood still cannot tell the age of what its next two reads bring. */
     for (int again = 0; again < 2 && bytes_is(buf_bytes(&said), SAID_LATE); again++) {
         said.len = 0;
         code = request(&a->im.target, word, confirm_s, &said);
     }
-    bool is_silent = code == CLI_NOT_FOUND && has_listener(&a->im.target);
-    /* Reconnect, because the subscription has made this connection unusable for other commands. */
-    if (code == CLI_NOT_FOUND && a->forces && peer_connect(&a->im.target))
-        a->im.to = site_of(&a->im.target);
-    if (is_silent && a->im.to.is_standby)
-        fputs("the moonctl that follows does not answer; what it may still write is refused\n",
-              stderr);
-    else if (is_silent)
+    if (code == CLI_NOT_FOUND && !(a->forces && a->im.to.is_standby) && has_listener(&a->im.target))
         return cli_fail(action == STATUS ? CLI_UNHEALTHY : CLI_REFUSED,
-                        "If the source is lost, kill that moonctl; then `cutover --force`.",
-                        "import: the moonctl that follows does not answer, and may still write: is "
-                        "its source silent?");
-    if (code == CLI_NOT_FOUND && a->forces)
-        code = import_break_off(&a->im, &said);
-    else if (code == CLI_NOT_FOUND)
-        return cli_fail(code, "`moonctl import follow` starts one.",
-                        "import: no moonctl that follows a source into %s answers",
-                        a->im.target.address);
+                        a->im.to.is_standby
+                            ? "If the source is lost, run `moonctl import cutover --force`."
+                            : "If the source is lost, end that moonctl; then `cutover --force`.",
+                        "import: the moonctl that follows does not answer: is its source silent?");
+    if (code == CLI_NOT_FOUND && !a->forces)
+        return cli_fail(
+            code,
+            has_job(&a->im.target, &a->im.to)
+                ? "`moonctl status` says why. If the source is lost, run `moonctl import "
+                  "cutover --force`."
+                : "`moonctl cluster set --follow URL` or `moonctl import follow` starts one.",
+            "import: no moonctl that follows a source into %s answers", a->im.target.address);
+    if (code == CLI_NOT_FOUND) /* The subscription has made the connection unusable. */
+        code = peer_connect(&a->im.target) ? import_break_off(&a->im, &said)
+                                           : peer_check(&a->im.target);
+    if (action == CUTOVER && code == CLI_OK) (void)has_job(&a->im.target, &a->im.to);
     if (action == STATUS)
         show_status(buf_bytes(&said));
     else
@@ -484,67 +544,142 @@ static enum cli_exit open_source(struct import_args *a)
     enum cli_exit code = target_resolve(t);
     if (code == CLI_OK && t->db != 0)
         return cli_fail(CLI_USAGE, NULL, "import: all databases are copied, so the URL names none");
-    if (code != CLI_OK || peer_connect(&a->im.source)) return code;
+    if (code != CLI_OK) return code;
+    /* The node of the URL may be down, or may have left the source. */
+    const struct site to = site_of(&a->im.target);
+    if (peer_connect(&a->im.source) &&
+        (!to.resumes || site_names_match(site_of(&a->im.source).name, to.peer)))
+        return code;
+    if (to.resumes && (cli_is_job() || !a->im.replaces_live))
+        (void)standby_find_source(&a->im.source, &a->im.target, to.peer);
     if (a->im.source.failure == CLI_FAILED)
         a->im.source.next_step =
             "Is the source running there? With TLS its URL begins with rediss://.";
     return peer_check(&a->im.source);
 }
 
+static enum cli_exit examine(struct import_args *a)
+{
+    enum cli_exit code = open_source(a);
+    if (code == CLI_OK) code = import_survey(&a->im);
+    if (code != CLI_OK || a->dry_run) return code;
+    return slot_set_count(&a->im.copied) == 0 || a->yes || cli_confirm("Replace those keys?")
+               ? CLI_OK
+               : CLI_REFUSED;
+}
+
 static enum cli_exit run(struct import_args *a, enum action action)
 {
     enum cli_exit code = peer_open(&a->im.target);
     if (code != CLI_OK || action != FOLLOW) return code == CLI_OK ? ask_follower(a, action) : code;
-    code = open_source(a);
-    if (code == CLI_OK) code = import_survey(&a->im);
+    code = examine(a);
     if (code != CLI_OK || a->dry_run) return code;
-    if (slot_set_count(&a->im.copied) > 0 && !a->yes && !cli_confirm("Replace those keys?"))
-        return CLI_REFUSED;
+    if (cli_is_job() && !a->im.to.is_standby) return CLI_OK;
+    if (!cli_is_job() && has_job(&a->im.target, &a->im.to))
+        return cli_fail(CLI_REFUSED, "`moonctl cluster set --follow off` ends that.",
+                        "import: the target follows its source by itself");
     return follow(&a->im, a->compares_all);
+}
+
+static struct import_args *new_args(void)
+{
+    static struct import_args a; /* Static because it is too large for the stack. */
+    a.im.source = a.im.target = PEER("import");
+    a.im.feeds.tag = a.im.users.tag = a.im.source_members.tag = MEM_CONN;
+    a.im.replaces = a.yes = cli_is_job();
+    return &a;
+}
+
+/* A user of its own at the source lets the job outlast any change of the operator's password. */
+static void make_user(struct import *im, struct target *login)
+{
+    struct peer *p = &im->source;
+    uint8_t secret[32];
+    char rule[SHA256_TEXT + 2] = ">";
+    const char *name = standby_name(&im->to);
+    rng_secret(secret, sizeof secret);
+    sha256_text(bytes_view(secret, sizeof secret), rule + 1);
+    bool ok = PEER_TRY(p, "ACL", "SETUSER", name, "reset", "on", rule, "~*", "+@read",
+                       "+@connection", "+info", "+psync", "+replconf", "+config|get", "+cluster",
+                       "-cluster|meet", "+function|list", "+acl|users", "+acl|list", "+module|list",
+                       "+site", "+graph.udf|list", "+cdc.read", "+cdc.slot")
+                  ->type == RESP_SIMPLE;
+    /* A single node with an ACL file forgets a user that is not in it. */
+    if (ok && !im->from_cluster &&
+        fields_get(PEER_TRY(p, "CONFIG", "GET", "aclfile"), "aclfile")->text.len > 0)
+        ok = PEER_TRY(p, "ACL", "SAVE")->type == RESP_SIMPLE;
+    if (!ok) return;
+    login->user = name;
+    login->password = cli_keep(bytes_of(rule + 1));
+    printf("the source has the new user %s, for this standby\n", name);
+}
+
+enum cli_exit import_prepare_job(struct target *source, const struct peer *target,
+                                 bool replaces_live, bool yes, bool dry_run)
+{
+    struct import_args *a = new_args();
+    struct import *im = &a->im;
+    im->target.target = target->target;
+    im->source.target = *source;
+    im->replaces = true;
+    im->replaces_live = replaces_live;
+    a->words[1] = source->url;
+    a->yes = yes;
+    a->dry_run = dry_run;
+    enum cli_exit code = peer_connect(&im->target) ? examine(a) : peer_check(&im->target);
+    if (code == CLI_OK && !dry_run) (void)has_job(&im->target, &im->to);
+    if (code == CLI_OK && !dry_run && !im->resumes) code = make_standby(im);
+    *source = im->source.target;
+    const char *given = source->password;
+    if (code == CLI_OK && !dry_run && im->uses_wal) make_user(im, source);
+    if (code == CLI_OK && !dry_run && given != NULL && given == source->password)
+        puts(
+            "WARNING: the job logs in to the source as you did. Declare it anew when that password "
+            "changes.");
+    peer_close(&im->source);
+    peer_close(&im->target);
+    return code;
 }
 
 enum cli_exit cli_import(int argc, char **argv)
 {
-    static struct import_args a; /* Static because it is too large for the stack. */
-    a.im = (struct import){.source = PEER("import"),
-                           .target = PEER("import"),
-                           .feeds.tag = MEM_CONN,
-                           .users.tag = MEM_CONN};
-    struct target *from = &a.im.source.target;
+    struct import_args *a = new_args();
+    struct target *from = &a->im.source.target;
     // clang-format off
     const struct args_option options[] = {
-        {.name = "replace", .kind = ARGS_FLAG, .target = &a.im.replaces, .help = "follow: the target has the keys of an earlier import, which give way"},
-        {.name = "replace-live", .kind = ARGS_FLAG, .target = &a.im.replaces_live, .help = "follow: the target has keys of its own; it sets its files aside"},
-        {.name = "skip-refused", .kind = ARGS_FLAG, .target = &a.im.skips_refused, .help = "follow: count and skip what Moon cannot take"},
-        {.name = "cutover", .kind = ARGS_FLAG, .target = &a.im.cuts_over, .help = "follow: cut over as soon as the target has caught up"},
-        {.name = "compare-all", .kind = ARGS_FLAG, .target = &a.compares_all, .help = "cutover: compare every key, not a sample, while writes wait"},
-        {.name = "force", .kind = ARGS_FLAG, .target = &a.forces, .help = "cutover: the source is lost; go on with what has arrived"},
+        {.name = "replace", .kind = ARGS_FLAG, .target = &a->im.replaces, .help = "follow: the target has the keys of an earlier import, which give way"},
+        {.name = "replace-live", .kind = ARGS_FLAG, .target = &a->im.replaces_live, .help = "follow: the target has keys of its own; it sets its files aside"},
+        {.name = "skip-refused", .kind = ARGS_FLAG, .target = &a->im.skips_refused, .help = "follow: count and skip what Moon cannot take"},
+        {.name = "cutover", .kind = ARGS_FLAG, .target = &a->im.cuts_over, .help = "follow: cut over as soon as the target has caught up"},
+        {.name = "compare-all", .kind = ARGS_FLAG, .target = &a->compares_all, .help = "cutover: compare every key, not a sample, while writes wait"},
+        {.name = "force", .kind = ARGS_FLAG, .target = &a->forces, .help = "cutover: the source is lost; go on with what has arrived"},
         {.name = "source-password-file", .kind = ARGS_TEXT, .target = &from->password_file, .value = "FILE", .help = "its first line is the source's password"},
         {.name = "source-cacert", .kind = ARGS_TEXT, .target = &from->ca_file, .value = "FILE", .help = "who signed the source's certificate"},
         {.name = "source-cert", .kind = ARGS_TEXT, .target = &from->cert_file, .value = "FILE", .help = "client certificate for the source"},
         {.name = "source-key", .kind = ARGS_TEXT, .target = &from->key_file, .value = "FILE", .help = "its private key"},
-        CONSENT_OPTIONS(&a), PEER_OPTIONS(&a.im.target), OUTPUT_OPTIONS,
+        CONSENT_OPTIONS(a), PEER_OPTIONS(&a->im.target), OUTPUT_OPTIONS,
     };
     // clang-format on
     struct args args = ARGS(USAGE, options, epilogue);
     enum cli_exit code;
-    if (!args_read(&args, argc, argv, a.words, COUNT_OF(a.words), &code)) return code;
-    if (a.words[0] != NULL && a.words[1] == NULL && strstr(a.words[0], "://") != NULL) {
-        a.words[1] = a.words[0];
-        a.words[0] = "follow";
+    if (!args_read(&args, argc, argv, a->words, COUNT_OF(a->words), &code)) return code;
+    if (a->words[0] != NULL && a->words[1] == NULL && strstr(a->words[0], "://") != NULL) {
+        a->words[1] = a->words[0];
+        a->words[0] = "follow";
     }
-    int action = args_action(&args, a.words[0]);
+    int action = args_action(&args, a->words[0]);
     if (action < 0) return CLI_USAGE;
-    if ((a.words[1] != NULL) != (action == FOLLOW) || (a.dry_run && action != FOLLOW) ||
-        (a.forces && action != CUTOVER))
+    if ((a->words[1] != NULL) != (action == FOLLOW) || (a->dry_run && action != FOLLOW) ||
+        (a->forces && action != CUTOVER))
         return cli_fail(
             CLI_USAGE, NEXT_USAGE,
             "import: follow takes the URL of a source and --dry-run; cutover takes --force");
-    a.im.replaces |= a.im.replaces_live;
-    code = run(&a, (enum action)action);
-    peer_close(&a.im.source);
-    peer_close(&a.im.target);
-    buf_free(&a.im.feeds);
-    buf_free(&a.im.users);
+    a->im.replaces |= a->im.replaces_live;
+    code = run(a, (enum action)action);
+    peer_close(&a->im.source);
+    peer_close(&a->im.target);
+    buf_free(&a->im.feeds);
+    buf_free(&a->im.users);
+    buf_free(&a->im.source_members);
     return code;
 }

@@ -6,7 +6,6 @@
 #include "cli/copy/dead_letters.h"
 #include "cli/copy/definitions.h"
 #include "cli/copy/indexes.h"
-#include "cli/copy/source_rules.h"
 #include "shard/base/num.h"
 #include "shard/base/scope.h"
 #include "shard/base/xxh3.h"
@@ -50,18 +49,7 @@ void replay_free(struct replay *r)
 
 static bool is_wanted(const struct replay *r, struct bytes key)
 {
-    if (r->tracker == NULL) return !r->from_cluster || slot_set_has(&r->slots, source_slot(key));
-    if (source_moves(key)) return false;
-    uint16_t slot = source_slot(key);
-    slot_set_add(&r->tracker->touched, slot);
-    return slot_set_has(&r->tracker->live, slot);
-}
-
-/* Records a change that affects more than one slot, so that recopying single slots cannot undo it
- * after a failover. */
-static void note_wide(const struct replay *r)
-{
-    if (r->tracker != NULL) r->tracker->wide_flows = UINT64_MAX;
+    return !r->from_cluster || slot_set_has(&r->slots, slot_by_rules(r->rules, key));
 }
 
 /* ---- WAL records */
@@ -86,11 +74,19 @@ void replay_record(struct replay *r, const struct wal_record *u)
 {
     if (u->engine == 0 && u->argc > 0 && is_wanted(r, u->args[0])) sink_apply(r->sink, u);
     if (definition_name(u, (char[40]){0}).data == NULL || !sink_drain(r->sink)) return;
-    note_wide(r);
     if (u->engine == ENGINE_SEARCH && u->kind == SEARCH_INDEX)
         define_index(r, u);
     else
         (void)definition_apply(r->sink, u);
+}
+
+/* The source may have recreated an index with other fields since the last copy. */
+void replay_definition_anew(struct replay *r, const struct wal_record *u)
+{
+    if (u->engine == ENGINE_SEARCH && u->kind == SEARCH_INDEX && u->argc >= 2)
+        (void)definition_call(r->sink, u->db,
+                              (const struct bytes[]){BYTES_LIT("FT.DROPINDEX"), u->args[1]}, 2);
+    replay_record(r, u);
 }
 
 /* ---- Finding the keys of a command. */
@@ -299,7 +295,7 @@ static void send_with_keys(struct replay *r, const struct bytes *argv, uint32_t 
 {
     struct sink *s = r->sink;
     if (r->from_moon && argc > 2)
-        dead_letters_notice(s, source_rules(), argv[1 + bytes_begins(argv[0], "RENAME")]);
+        dead_letters_notice(s, r->rules, argv[1 + bytes_begins(argv[0], "RENAME")]);
     if (!r->from_cluster && !s->members.cluster) {
         sink_send(s, r->db, argv[argc > 1], argv, argc);
         return;
@@ -310,7 +306,7 @@ static void send_with_keys(struct replay *r, const struct bytes *argv, uint32_t 
     bool across = false;
     for (size_t i = 1; i < count; i++)
         across |= slot_of_key(argv[at[i]]) != slot_of_key(argv[at[0]]) ||
-                  source_slot(argv[at[i]]) != source_slot(argv[at[0]]);
+                  slot_by_rules(r->rules, argv[at[i]]) != slot_by_rules(r->rules, argv[at[0]]);
     if (count == 0)
         sink_send_to(s, s->lanes, r->db, argv, argc);
     else if (across)
@@ -335,7 +331,6 @@ static bool is_of_database(void *replay, uint32_t db, struct bytes key)
 static void flush(struct replay *r, const struct bytes *argv, uint32_t argc)
 {
     if (r->from_cluster) {
-        note_wide(r);
         (void)sink_scan(r->sink, BYTES_LIT(""),
                         bytes_is(argv[0], "FLUSHDB") ? is_of_database : is_of_source, r);
         return;
@@ -378,7 +373,6 @@ void replay_command(struct replay *r, const struct bytes *argv, uint32_t argc)
         return;
     }
     if (is_script && bytes_is(second, TRY_SCRIPT) && bytes_is(argv[3], "FUNCTION")) {
-        note_wide(r);
         (void)definition_call(r->sink, 0, argv + 3, argc - 3);
     } else if (is_script && bytes_is(second, TRY_SCRIPT)) {
         send_with_keys(r, argv + 3, argc - 3);
@@ -394,7 +388,6 @@ void replay_command(struct replay *r, const struct bytes *argv, uint32_t argc)
         r->sink->may_pass |= sink_is_ok(r->sink);
         (void)peer_fail(&r->sink->entry, CLI_FAILED, NULL, "the source has swapped two databases");
     } else if (bytes_is(argv[0], "FUNCTION")) {
-        note_wide(r);
         (void)definition_call(r->sink, 0, argv, argc);
     } else if (r->keeps_empty_json && argc == 3 &&
                (bytes_is(argv[0], "JSON.DEL") || bytes_is(argv[0], "JSON.FORGET"))) {

@@ -4,7 +4,6 @@
 #define MOON_CLI_COPY_REPLAY_H
 
 #include "cli/copy/sink.h"
-#include "cli/copy/tracker.h"
 #include "cli/output.h"
 
 struct replay {
@@ -15,7 +14,7 @@ struct replay {
     bool from_cluster, from_moon;
     bool keeps_empty_json; /* The source has a RedisJSON before version 8. */
     uint32_t db;
-    struct tracker *tracker; /* If set, the tracker's live slots are used instead of `slots`. */
+    const struct tag_rules *rules; /* The source's. */
 
     struct buf shapes, indexes, keys, args;
 };
@@ -23,6 +22,8 @@ void replay_init(struct replay *r);
 void replay_free(struct replay *r);
 void replay_command(struct replay *r, const struct bytes *argv, uint32_t argc);
 void replay_record(struct replay *r, const struct wal_record *u);
+/* The same for a record in a snapshot, over an earlier copy. */
+void replay_definition_anew(struct replay *r, const struct wal_record *u);
 /* True if the RDB value of a time series makes it the destination of a compaction rule from another
  * slot, which a cluster cannot follow. */
 bool series_has_far_source(struct bytes key, struct bytes value, struct output_name *source_out);

@@ -38,8 +38,9 @@ static void take_failure(struct sink *s, const struct peer *p)
 static void add_lane(struct sink *s, struct member *m)
 {
     struct slot_set slots = s->members.cluster ? slot_set_parse(m->ranges, ' ') : slot_set_all();
-    for (uint32_t slot = 0; slot < SLOT_COUNT; slot++)
-        if (slot_set_has(&slots, slot)) s->lane_of[slot] = (uint16_t)s->count;
+    uint16_t first = 0;
+    for (uint16_t slot = SLOT_COUNT; slot-- > 0;)
+        if (slot_set_has(&slots, slot)) s->lane_of[first = slot] = (uint16_t)s->count;
     if (m->peer == &s->entry) m->own.target = s->entry.target;
     /* Do not reuse the entry connection: each lane (the pipeline to one primary) opens its own. */
     m->peer = NULL;
@@ -49,7 +50,7 @@ static void add_lane(struct sink *s, struct member *m)
     if (s->members.cluster) (void)PEER_CALL(p, "READONLY");
     if (p->target.timeout_s > 0 && p->target.timeout_s < REPLY_S_MIN)
         p->target.timeout_s = REPLY_S_MIN;
-    s->lanes[s->count++] = (struct lane){.peer = p, .keys.tag = MEM_CONN};
+    s->lanes[s->count++] = (struct lane){.peer = p, .first_slot = first, .keys.tag = MEM_CONN};
     take_failure(s, p);
 }
 
@@ -206,6 +207,14 @@ void sink_send_to(struct sink *s, struct lane *l, uint32_t db, const struct byte
     send_about(s, l, db, argv[0], argv, argc);
 }
 
+void sink_send_encoded(struct sink *s, struct lane *l, struct bytes what, struct bytes command)
+{
+    if (!sink_is_ok(s)) return;
+    buf_add_bytes(&l->peer->link.out, command);
+    expect_reply(l, what, false);
+    if (l->peer->link.out.len >= SEND_BYTES) read_replies(s, l, UNANSWERED_MAX);
+}
+
 struct lane *sink_lane(struct sink *s, struct bytes key)
 {
     return &s->lanes[s->count > 1 ? s->lane_of[slot_of_key(key)] : 0];
@@ -320,6 +329,11 @@ const struct resp_value *sink_call(struct sink *s, struct lane *l, uint32_t db,
     if (!sink_is_ok(s)) return &none;
     /* Queue the command before freeing the last reply, into which the arguments may point. */
     link_add(&l->peer->link, argv, argc);
+    return sink_read(s, l);
+}
+
+const struct resp_value *sink_read(struct sink *s, struct lane *l)
+{
     peer_forget(l->peer);
     const struct resp_value *reply = peer_read(l->peer);
     take_failure(s, l->peer);

@@ -15,6 +15,10 @@ struct lane {
      * length, and the start of its key. */
     struct buf keys;
     size_t keys_read;
+    uint16_t first_slot;
+    /* For place.c: the highest database that is known to exist, and a hash tag of this primary. */
+    uint32_t last_db, receipt_tag;
+    bool awaits_disk;
     uint64_t sum; /* The sum of the numbers with which queued commands were answered. */
 };
 struct batch {       /* The keys of one slot and database that sink_load() has not sent yet. */
@@ -56,6 +60,8 @@ void sink_send(struct sink *s, uint32_t db, struct bytes key, const struct bytes
                uint32_t argc);
 void sink_send_to(struct sink *s, struct lane *l, uint32_t db, const struct bytes *argv,
                   uint32_t argc);
+/* Queues a command that is in RESP already. `what` names it in an error. */
+void sink_send_encoded(struct sink *s, struct lane *l, struct bytes what, struct bytes command);
 /* Both functions queue the snapshot's current key. sink_replace() overwrites an existing key.
  * sink_load() keeps it, and batches consecutive keys of one slot into one command, which is much
  * faster; only sink_drain() makes sure that they are sent. */
@@ -68,6 +74,8 @@ bool sink_drain(struct sink *s); /* Waits for all replies. */
  * may be an error. The reply is valid until the next call on that connection. */
 const struct resp_value *sink_call(struct sink *s, struct lane *l, uint32_t db,
                                    const struct bytes *argv, uint32_t argc);
+/* Reads the reply to a command that the caller has sent on a drained connection. */
+const struct resp_value *sink_read(struct sink *s, struct lane *l);
 #define SINK_CALL(s, l, db, ...)                                                                   \
     sink_call(s, l, db, (const struct bytes[]){__VA_ARGS__},                                       \
               sizeof((const struct bytes[]){__VA_ARGS__}) / sizeof(struct bytes))

@@ -3,6 +3,9 @@
 
 #include <stdio.h>
 
+#include "shard/base/clock.h"
+#include "shard/resp/job.h"
+
 #define SPREAD_S 5.0
 #define ASIDE_S 600.0
 
@@ -19,6 +22,10 @@ struct site site_of(struct peer *p)
     s.is_standby = bytes_is(fields_text(info, "site_role"), "standby");
     s.is_closed = bytes_is(fields_text(info, "site_closed"), "1");
     s.has_misnamed_letters = bytes_is(fields_text(info, "site_dead_letters_misnamed"), "1");
+    s.has_notes = fields_number(info, "site_notes") != 0;
+    s.has_places = fields_number(info, "site_places") != 0;
+    s.resumes = s.is_standby && fields_number(info, "site_resumes") != 0;
+    s.version = (uint64_t)fields_number(info, "site_version");
     s.epoch = (uint64_t)fields_number(info, "site_epoch");
     snprintf(s.name, sizeof s.name, "%.*s", BYTES_ARG(fields_text(info, "site_name")));
     snprintf(s.peer, sizeof s.peer, "%.*s", BYTES_ARG(fields_text(info, "site_peer")));
@@ -39,12 +46,19 @@ bool site_names_match(const char *a, const char *b)
            (len == strcspn(b, "-") && strncmp(a, b, len) == 0 && (a[len] == 0 || b[len] == 0));
 }
 
+/* A node of 0.3.0 tells no version. */
+static bool is_behind(struct peer *p, const struct site *now)
+{
+    const struct site own = site_of(p);
+    return own.epoch < now->epoch || (own.has_places && own.version < now->version);
+}
+
 bool site_change(const struct peer *like, const char *const *words, struct buf *said)
 {
     struct peer p = {.verb = like->verb, .target = like->target, .link.fd = -1};
     (void)peer_connect(&p);
     (void)peer_expect(&p, peer_try(&p, words));
-    uint64_t epoch = site_of(&p).epoch;
+    const struct site now = site_of(&p);
     bool ok = p.failure == CLI_OK;
     if (!ok) buf_addf(said, "SITE %s fails: %s\n", words[1], p.why);
     struct members list = members_read(&p, false);
@@ -52,8 +66,8 @@ bool site_change(const struct peer *like, const char *const *words, struct buf *
     EACH_MEMBER (m, &list) {
         /* Clients may be waiting, and a silent node without slots takes none of their writes. */
         if (m->slots == 0) m->own.target.timeout_s = 1;
-        while (ok && !m->failed && site_of(member_peer(m)).epoch < epoch &&
-               m->peer->failure == CLI_OK && cli_now_s() < end_s)
+        while (ok && !m->failed && is_behind(member_peer(m), &now) && m->peer->failure == CLI_OK &&
+               cli_now_s() < end_s)
             cli_sleep(0.005);
     }
     members_free(&list);
@@ -61,7 +75,38 @@ bool site_change(const struct peer *like, const char *const *words, struct buf *
     return ok;
 }
 
-void site_report_missing(const struct peer *like, struct buf *said)
+bool site_resume(const struct peer *like, struct site *site, const char *source, struct buf *said)
+{
+    char epoch[24];
+    snprintf(epoch, sizeof epoch, "%llu", (unsigned long long)site->epoch++);
+    return SITE_CHANGE(like, said, "RESUME", epoch, source);
+}
+
+void site_copy_backup_job(struct peer *source, const struct peer *target)
+{
+    struct peer to = {.verb = target->verb, .target = target->target, .link.fd = -1};
+    const struct resp_value *theirs = PEER_TRY(source, "SITE", "JOB", "backup");
+    const struct resp_value *ours = theirs->type == RESP_BULK && peer_connect(&to)
+                                        ? PEER_TRY(&to, "SITE", "JOB", "backup")
+                                        : NULL;
+    struct buf lines = {.tag = MEM_CONN};
+    for (struct bytes rest = theirs->text; rest.len > 0;) {
+        struct bytes line = fields_cut(&rest, '\n');
+        if (!bytes_begins(line, "adopt:") && !bytes_begins(line, JOB_INHERITED))
+            buf_addf(&lines, "%.*s\n", BYTES_ARG(line));
+    }
+    if (lines.len > 0) buf_addf(&lines, JOB_INHERITED ":1\n");
+    if (ours != NULL && ours->type == RESP_BULK && !bytes_equal(ours->text, buf_bytes(&lines)) &&
+        (ours->text.len == 0 || fields_number(ours->text, JOB_INHERITED) != 0 ||
+         bytes_equal(fields_text(ours->text, "url"), fields_text(theirs->text, "url")))) {
+        buf_add_byte(&lines, 0);
+        (void)PEER_TRY(&to, "SITE", "JOB", "backup", (const char *)lines.data);
+    }
+    buf_free(&lines);
+    peer_close(&to);
+}
+
+void site_report_missing(const struct peer *like, uint64_t equal_ms, struct buf *said)
 {
     struct sink *s = sink_open(like);
     struct slot_set gaps = {{0}};
@@ -76,10 +121,15 @@ void site_report_missing(const struct peer *like, struct buf *said)
         if (fields_number(info, "site_lag_seconds") > lag_s)
             lag_s = fields_number(info, "site_lag_seconds");
     }
+    if (!is_known && equal_ms != 0) {
+        lag_s = ((double)clock_wall_us(&clock_real) / 1000 - (double)equal_ms) / 1000;
+        is_known = lag_s >= 0;
+    }
     if (slot_set_count(&gaps) > 0)
         buf_addf(said,
                  "WARNING: %u slots were being copied, and are incomplete: %s. Their keys may be "
-                 "missing or old\n",
+                 "missing or old. If it had a whole copy before, `moonctl data list DIR` shows "
+                 "that on each primary\n",
                  slot_set_count(&gaps), slot_set_text(&gaps).text);
     if (is_standby && is_known)
         buf_addf(said, "writes that the source took in the last %.0f s may be missing\n",
@@ -103,6 +153,34 @@ void site_attach(struct sink *s, uint64_t epoch)
     }
 }
 
+void site_attach_import(struct sink *s, uint64_t epoch)
+{
+    site_attach(s, epoch);
+    /* Set import-mode on every connect, because a restarted node has forgotten it. */
+    EACH_LANE (l, s) {
+        sink_expect(s,
+                    SINK_CALL(s, l, 0, BYTES_LIT("CONFIG"), BYTES_LIT("SET"),
+                              BYTES_LIT("import-mode"), BYTES_LIT("yes")),
+                    BYTES_LIT("import-mode"));
+        sink_send_to(s, l, 0,
+                     (const struct bytes[]){BYTES_LIT("CLIENT"), BYTES_LIT("IMPORT-SOURCE"),
+                                            BYTES_LIT("ON")},
+                     3);
+    }
+    (void)sink_drain(s);
+}
+
+void site_report_lag(struct sink *s, double equal_s)
+{
+    EACH_LANE (l, s) {
+        sink_send_to(s, l, l->db,
+                     (const struct bytes[]){BYTES_LIT("SITE"), BYTES_LIT("REPORT"),
+                                            NUMBER((cli_now_s() - equal_s) * 1000)},
+                     3);
+    }
+    (void)sink_drain(s);
+}
+
 void site_note_gaps(struct sink *s, const struct slot_set *slots, bool are_gaps)
 {
     if (slot_set_count(slots) == 0 || !sink_drain(s)) return;
@@ -120,7 +198,7 @@ void site_set_aside(struct sink *s, enum site_aside kind)
             const struct resp_value *done =
                 kind != SITE_KEEPS_ALL
                     ? SINK_CALL(s, l, l->db, BYTES_LIT("SITE"), BYTES_LIT("ASIDE"),
-                                bytes_of(kind == SITE_DIFFERS ? "DIFFERS" : "PRECAUTION"))
+                                BYTES_LIT("PRECAUTION"))
                     : SINK_CALL(s, l, l->db, BYTES_LIT("SITE"), BYTES_LIT("ASIDE"));
             struct bytes error = done->text;
             if (kind != SITE_KEEPS_ALL && fields_skip(&error, "ERR wrong number")) break;
@@ -195,7 +273,9 @@ void site_copy_users(struct peer *source, const struct peer *target, uint64_t ep
     if (to.failure == CLI_OK) copied->len = 0;
     for (uint32_t i = 0; i < theirs->count && to.failure == CLI_OK; i++) {
         struct bytes line = theirs->items[i].text, name = name_in(line);
-        if (bytes_equal(name, BYTES_LIT("default")) || bytes_equal(name, own)) continue;
+        if (bytes_equal(name, BYTES_LIT("default")) || bytes_equal(name, own) ||
+            bytes_begins(name, STANDBY_PREFIX))
+            continue;
         if (!bytes_equal(line_of(ours, name), line)) changed |= set_user(&to, line, said);
         buf_addf(copied, "%.*s ", BYTES_ARG(name));
     }
@@ -204,7 +284,8 @@ void site_copy_users(struct peer *source, const struct peer *target, uint64_t ep
     ours = PEER_CALL(&to, "ACL", "LIST");
     for (uint32_t i = 0; i < ours->count; i++) {
         struct bytes name = name_in(ours->items[i].text);
-        if (line_of(theirs, name).len == 0 && !bytes_equal(name, own))
+        if (line_of(theirs, name).len == 0 && !bytes_equal(name, own) &&
+            !bytes_begins(name, STANDBY_PREFIX))
             buf_addf(said, "WARNING: the target has the user %.*s, which the source lacks\n",
                      BYTES_ARG(name));
     }

@@ -6,10 +6,14 @@
 #include "cli/copy/sink.h"
 #include "shard/base/ancestry.h"
 
-#define SITE_UNNAMED "other" /* The site name used for a source that has no site roles. */
+#define SITE_UNNAMED "other"           /* The site name used for a source that has no site roles. */
+#define STANDBY_PREFIX "moon-standby-" /* Of a standby's CDC slot and of its user, at the source. */
 struct site {
     bool is_kept, is_standby, is_closed, has_misnamed_letters;
-    uint64_t epoch;
+    bool has_notes,
+        has_places; /* It can be the source of a standby that resumes, or that standby. */
+    bool resumes;   /* It is whole, and has its place in its source's changes. */
+    uint64_t epoch, version;
     char name[48], peer[48];
 };
 struct site site_of(struct peer *p);
@@ -21,16 +25,23 @@ bool site_names_match(const char *a, const char *b);
 bool site_change(const struct peer *like, const char *const *words, struct buf *said);
 #define SITE_CHANGE(like, said, ...)                                                               \
     site_change(like, (const char *const[]){"SITE", __VA_ARGS__, NULL}, said)
-/* Appends a description of the data that a standby lacks. */
-void site_report_missing(const struct peer *like, struct buf *said);
+/* Appends a description of the data that a standby lacks. `equal_ms` is that of its place, or 0. */
+void site_report_missing(const struct peer *like, uint64_t equal_ms, struct buf *said);
+/* Begins a standby's next epoch, and updates *site. `source` is its source's name, or NULL. */
+bool site_resume(const struct peer *like, struct site *site, const char *source, struct buf *said);
+/* Gives the standby the backup job of its source, unless it has its own for another URL. */
+void site_copy_backup_job(struct peer *source, const struct peer *target);
 
 /* ---- Functions that use a sink and store their failures in it. site_attach() does nothing with
  * epoch 0. */
 void site_attach(struct sink *s, uint64_t epoch);
+/* The same, and makes expiry and quotas let the writes of these connections pass. */
+void site_attach_import(struct sink *s, uint64_t epoch);
+/* Tells the primaries that they have all that the source had at that time. */
+void site_report_lag(struct sink *s, double equal_s);
 void site_note_gaps(struct sink *s, const struct slot_set *slots, bool are_gaps);
-/* A precaution raises no alert, and later ones replace it. A target of 0.2 takes none.
- * SITE_DIFFERS concerns only the primaries on which a comparison has found a difference. */
-enum site_aside { SITE_KEEPS_NOTHING, SITE_PRECAUTION, SITE_DIFFERS, SITE_KEEPS_ALL };
+/* A precaution raises no alert, and later ones replace it. A target of 0.2 takes none. */
+enum site_aside { SITE_KEEPS_NOTHING, SITE_PRECAUTION, SITE_KEEPS_ALL };
 /* Makes every primary set a copy of its data files aside, and waits for that. */
 void site_set_aside(struct sink *s, enum site_aside kind);
 

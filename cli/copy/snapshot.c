@@ -87,8 +87,7 @@ static bool ask(struct snapshot *s, const struct stream_place *from)
     char line[LINE_BYTES], next[NUM_I64_TEXT_MAX];
     bool known = from != NULL && from->id[0] != 0;
     /* Errors are ignored, because a server need not know these options. */
-    (void)PEER_TRY(p, "REPLCONF", "capa", "eof", "capa", "psync2", "capa", "moon", "capa",
-                   "moon-landmarks");
+    (void)PEER_TRY(p, "REPLCONF", "capa", "eof", "capa", "psync2", "capa", "moon");
     /* Valkey chooses its RDB format by the replica's version. */
     (void)PEER_TRY(p, "REPLCONF", "version", "9.0.0");
     if (from == NULL) (void)PEER_CALL(p, "REPLCONF", "rdb-only", "1");
@@ -134,9 +133,10 @@ bool snapshot_open(struct snapshot *s, struct peer *p, const struct stream_place
     return rdb_open(&s->file, &s->in) || refuse(s);
 }
 
-bool snapshot_open_slots(struct snapshot *s, struct peer *p, struct bytes bitmap)
+bool snapshot_open_for_standby(struct snapshot *s, struct peer *p, struct bytes bitmap)
 {
-    PEER_SEND(p, BYTES_LIT("REPLCONF"), BYTES_LIT("moon-slots"), bitmap);
+    PEER_SEND(p, BYTES_LIT("REPLCONF"), BYTES_LIT("moon-slots"), bitmap, BYTES_LIT("capa"),
+              BYTES_LIT("moon-standby"));
     (void)peer_expect(p, peer_read(p));
     return snapshot_open(s, p, NULL);
 }

@@ -37,8 +37,8 @@ struct snapshot {
  * resumes at `from` without a file if the server still has that position. */
 MUST_CHECK bool snapshot_open(struct snapshot *s, struct peer *p, const struct stream_place *from);
 MUST_CHECK enum rdb_what snapshot_next(struct snapshot *s);
-/* Asks a Moon node for an RDB file with only the keys of these slots. */
-MUST_CHECK bool snapshot_open_slots(struct snapshot *s, struct peer *p, struct bytes bitmap);
+/* Asks a Moon node for an RDB file with only the keys of these slots, and with a note. */
+MUST_CHECK bool snapshot_open_for_standby(struct snapshot *s, struct peer *p, struct bytes bitmap);
 void snapshot_close(struct snapshot *s);
 /* Replaces *out by the RESTORE payload of the current value. */
 void snapshot_payload(const struct snapshot *s, struct buf *out);

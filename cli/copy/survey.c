@@ -299,6 +299,10 @@ static enum cli_exit judge(struct survey *s, size_t primaries)
            s->target->count == 1 ? "y" : "ies");
     if (live > 0 && im->replaces) printf("REPLACES %s of the target\n", keys_text(live).text);
     uint64_t unloadable = print_left_behind(s);
+    if (im->from_moon && !im->uses_wal)
+        puts("WARNING: it copies all keys again after a restart, and a forced cutover can halve "
+             "transactions.\n  Both sites need a finished upgrade, the source a WAL, and its user "
+             "CDC.READ and CDC.SLOT.");
     if (s->target->count > 1 && !im->from_cluster) proposals_print(&im->source);
     (void)fflush(stdout);
     if (!sink_is_ok(s->target)) return peer_check(&s->target->entry);
@@ -342,7 +346,6 @@ static bool is_target(struct survey *s, struct peer *p)
 void import_take_shape(struct import *im, bool is_cluster)
 {
     im->from_cluster = is_cluster;
-    im->is_tracked = is_cluster && im->from.is_kept;
     im->tag_rules = is_cluster ? tag_rules_of(&im->source) : (struct tag_rules){0};
 }
 
@@ -363,8 +366,12 @@ enum cli_exit import_survey(struct import *im)
     import_take_shape(im, list.cluster);
     im->from_moon = PEER_TRY(&im->source, "COMMAND", "INFO", "CDC.READ")->count == 1 &&
                     !PEER_TRY(&im->source, "COMMAND", "INFO", "CDC.READ")->items[0].null;
+    im->uses_wal = im->from.has_notes && im->to.has_places &&
+                   !bytes_begins(PEER_TRY(&im->source, "CDC.READ", "*", "none")->text, "NOPERM");
+    /* A standby that has its place replaces nothing, and need not reach every primary. */
+    im->resumes = im->uses_wal && im->to.resumes && site_names_match(im->to.peer, im->from.name);
     EACH_MEMBER (m, &list) {
-        if (code != CLI_OK || m->slots == 0) continue;
+        if (code != CLI_OK || m->slots == 0 || im->resumes) continue;
         primaries++;
         if (is_target(&s, member_peer(m)))
             code = cli_fail(CLI_REFUSED, "-h and -p name the target.",
@@ -372,7 +379,7 @@ enum cli_exit import_survey(struct import *im)
         if (code == CLI_OK) survey_primary(&s, m->peer);
         if (code == CLI_OK) code = peer_check(m->peer);
     }
-    if (code == CLI_OK) code = judge(&s, primaries);
+    if (code == CLI_OK && !im->resumes) code = judge(&s, primaries);
     members_free(&list);
     sink_close(s.target);
     buf_free(&s.types);

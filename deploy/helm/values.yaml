@@ -46,6 +46,7 @@ persistence:
 backup:
   # With a URL, one more pod runs `moonctl backup run`: it makes backups on a schedule and archives the WAL between them.
   url: "" # s3://bucket/prefix, or /backup with existingClaim
+  declared: false # true: the nodes run that themselves instead, to S3, and a standby takes it over
   existingSecret: "" # its keys become the environment: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION, AWS_ENDPOINT_URL
   existingClaim: "" # a PersistentVolumeClaim, which is mounted at /backup
   every: 1d
@@ -54,6 +55,10 @@ backup:
   resources:
     requests: {cpu: 100m, memory: 256Mi}
     limits: {memory: 2560Mi} # a trial restore loads one group: keep this above 1.5 times maxmemory
+
+standby:
+  source: "" # redis[s]://host:port of a site, whose standby this release is. Clear it after a cutover
+  existingSecret: "" # a Secret whose key `password` is that of the source
 
 admin:
   hosts: [] # more names by which the console is reached, such as that of an Ingress

@@ -20,6 +20,7 @@ enum { /* The kinds of WAL records besides CDC_IMAGE; see docs/internals/formats
        CDC_MOVE_BEGINS = 4,
        CDC_MOVE_ENDS = 5,
        CDC_SHIFT_BEGINS = 6, /* A key changes its slot within the group, up to CDC_MOVE_ENDS. */
+       CDC_NOTE = 7,         /* Its second argument is a struct standby_note. */
 };
 #define CDC_GROUP_SLOTS_MAX 256u
 #define CDC_TERMS_MAX 1024u
@@ -72,6 +73,14 @@ extern struct cdc_group {
 } cdc_group;
 #define EACH_GROUP_SLOT(s)                                                                         \
     for (struct group_slot *s = cdc_group.slots; s < cdc_group.slots + cdc_group.slots_count; s++)
+
+/* Returns a nonzero number for a group or node, made from the first bytes of its ID. */
+static inline uint32_t stream_number(const void *id)
+{
+    const uint8_t *b = id;
+    uint32_t number = (uint32_t)b[0] << 24 | (uint32_t)b[1] << 16 | (uint32_t)b[2] << 8 | b[3];
+    return number != 0 ? number : 1;
+}
 
 void cdc_group_lock(void);
 void cdc_group_unlock(void); /* Also recomputes any_count and cluster_count. */

@@ -254,7 +254,7 @@ static enum rc apply(struct engine_state *e, const struct engine_record *u)
 {
     if (u->kind == CDC_TICK || u->kind == CDC_STATE)
         return speaks_for_node(e) && u->log == 0 ? cdc_group_apply(u) : RC_OK;
-    return u->kind == CDC_IMAGE || (u->kind >= CDC_MOVE_BEGINS && u->kind <= CDC_SHIFT_BEGINS)
+    return u->kind == CDC_IMAGE || (u->kind >= CDC_MOVE_BEGINS && u->kind <= CDC_NOTE)
                ? RC_OK
                : RC_UNSUPPORTED;
 }

@@ -26,4 +26,14 @@ static inline bool key_is_parcel(uint8_t db, struct bytes name)
            memcmp(name.data, PARCEL_PREFIX, sizeof PARCEL_PREFIX - 1) == 0;
 }
 
+/* A standby stores its place in its source's changes in such keys (cli/copy/place.h). They are the only
+ * reserved keys that move with their slots. */
+#define PLACE_PREFIX RESERVED_PREFIX "place "
+#define PLACES_OF_ONE_NODE 2u
+static inline bool key_is_place(uint8_t db, struct bytes name)
+{
+    return key_is_reserved(db, name) && name.len >= sizeof PLACE_PREFIX &&
+           memcmp(name.data, PLACE_PREFIX, sizeof PLACE_PREFIX - 1) == 0;
+}
+
 #endif

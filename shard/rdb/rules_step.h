@@ -7,7 +7,6 @@
 #include "shard/base/limits.h"
 #include "shard/base/slot.h"
 
-#define LANDMARK_RULES "moon-rules:" /* The landmark (landmark.h) whose body is a step. */
 #define RULES_ID_BYTES 16u
 
 enum rules_stage {

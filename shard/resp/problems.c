@@ -164,10 +164,11 @@ static void find_in_copies(struct bytes info, struct buf *list)
     double gaps = fields_number(info, "site_slots_incomplete"),
            lag_s = fields_number(info, "site_lag_seconds");
     if (is_standby && (gaps > 0 || lag_s > 60))
-        problems_add(list, "standby", SEVERITY_WARNING,
-                     "this second site lacks a whole copy of %.0f slots, and is %.0f s behind: see "
-                     "`moonctl import status`, and keep `moonctl import follow` running",
-                     gaps, lag_s);
+        problems_add(
+            list, "standby", SEVERITY_WARNING,
+            "this second site lacks a whole copy of %.0f slots, and is %.0f s behind: see "
+            "`moonctl import status`. `moonctl cluster set --follow URL` keeps it following",
+            gaps, lag_s);
     if (is(info, "site_closed", "1"))
         problems_add(list, "site-closed", SEVERITY_NOTICE,
                      "it refuses writes, because another site has taken over: let it follow that "
@@ -264,6 +265,19 @@ static void find_in_backups(struct bytes info, struct buf *list)
                      "BACKUP.NOTE 0 0 RESTORING 0");
 }
 
+/* A standby that stays behind becomes a warning of its own. */
+static void find_in_jobs(struct bytes info, struct buf *list)
+{
+    if (is(info, "backup_job", "failing"))
+        problems_add(list, "backup-job", SEVERITY_NOTICE,
+                     "the declared backups fail, and are tried again: %.*s",
+                     SIZE_OF(fields_text(info, "backup_job_error")));
+    if (is(info, "standby_job", "failing"))
+        problems_add(list, "standby-job", SEVERITY_NOTICE,
+                     "it cannot follow its source, and tries again: %.*s",
+                     SIZE_OF(fields_text(info, "standby_job_error")));
+}
+
 void problems_of_condition(struct bytes info, struct buf *list)
 {
     find_in_memory(info, list);
@@ -271,6 +285,7 @@ void problems_of_condition(struct bytes info, struct buf *list)
     find_in_disk(info, list);
     find_in_copies(info, list);
     find_in_backups(info, list);
+    find_in_jobs(info, list);
     find_in_certificates(info, list);
 }
 

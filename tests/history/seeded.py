@@ -63,7 +63,7 @@ def draw_planned_changes():
 def ask(node, *commands, seconds=3):
     """Returns the reply to the last command, or the error."""
     try:
-        with Client(node.port, node.server.host, timeout=seconds) as client:
+        with Client(node.port, getattr(node, "server", node).host, timeout=seconds) as client:
             return client.pipeline(commands)[-1]
     except (OSError, Disconnected) as error:
         return error

@@ -13,12 +13,13 @@ OPEN = ["--protected-mode", "no", "--tls-cluster", "no", "--enable-debug-command
 class Apart(Cluster):
     """`groups` lists the members of each group with slots, its primary first. `spares` have no keys."""
 
-    def __init__(self, net, args):
+    def __init__(self, net, args, first_host=0):
         super().__init__()
+        self.hosts = net.hosts[first_host:]
         self.net, self.args, self.groups, self.spares = net, [*OPEN, *args], [], []
 
     def add_host(self, primary=None):
-        host = self.net.hosts[len(self.nodes)]
+        host = self.hosts[len(self.nodes)]
         return self.add(primary, host=host, prefix=self.net.prefix(host), args=self.args)
 
     def form(self, primaries, replicas, spares):

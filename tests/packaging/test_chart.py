@@ -59,6 +59,15 @@ def test_kubeconform_accepts_the_backup_pod(name, backup, conform):
     assert conform(objects) and "kind: Deployment" in objects
 
 
+@pytest.mark.parametrize("name", ["one-open-node", "everything"])
+def test_a_hook_declares_the_jobs(name, conform):
+    jobs = {"backup": {"url": "s3://acme/moon", "existingSecret": "s3", "declared": True}, "standby": {"source": "rediss://first:6379", "existingSecret": "first"}}
+    objects = helm("template", "cache", values={**VALUES[name], **jobs})
+    (hook,) = (o for o in yaml.safe_load_all(objects) if o and o["metadata"]["name"].endswith("-jobs"))
+    assert {"--backup=s3://acme/moon", "--follow=rediss://first:6379"} <= set(hook["spec"]["template"]["spec"]["containers"][0]["command"])
+    assert conform(objects) and "kind: Deployment" not in objects
+
+
 def test_the_pods_have_the_secrets_that_their_settings_name():
     objects = {o["kind"]: o for o in yaml.safe_load_all(helm("template", "cache", values={**VALUES["everything"], "backup": {"url": "s3://acme"}})) if o}
     for kind, named_in in ("StatefulSet", helm("template", "cache", values=VALUES["everything"])), ("Deployment", str(objects["Deployment"])):

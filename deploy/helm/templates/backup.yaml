@@ -2,7 +2,7 @@
 repeated here for `helm upgrade --reuse-values` from a chart without them. */ -}}
 {{- $name := include "moon.name" . -}}
 {{- $backup := .Values.backup | default dict -}}
-{{- if $backup.url }}
+{{- if and $backup.url (not $backup.declared) }}
 {{- if and (hasPrefix "/" $backup.url) (not $backup.existingClaim) }}
 {{- fail "backup.url is a directory, which would be lost with the pod: set backup.existingClaim" }}
 {{- end }}

@@ -19,6 +19,8 @@ struct worker;
 void acl_begin_session(struct session *s);
 /* Authenticates for AUTH and HELLO ... AUTH. On false it has replied with the error. */
 bool acl_log_in(struct call *c, struct bytes name, struct bytes password);
+/* Tells whether that is the login of a declared job, which has all rights. */
+extern bool (*acl_is_job)(struct bytes name, struct bytes password);
 /* Authenticates without replying, for a caller that keeps only the sha256_text() of the
  * password. */
 bool acl_log_in_by_hash(struct conn *c, struct bytes name, const char *hash);

@@ -199,9 +199,15 @@ bool acl_try(struct session *s, struct bytes name, struct bytes password)
     return true;
 }
 
+bool (*acl_is_job)(struct bytes name, struct bytes password);
+
 bool acl_log_in(struct call *c, struct bytes name, struct bytes password)
 {
     struct conn *conn = call_conn(c);
+    if (acl_is_job != NULL && acl_is_job(name, password)) {
+        become(&conn->session, ACL_PEER);
+        return true;
+    }
     if (acl_try(&conn->session, name, password)) {
         if (acl_workspace(conn->session.user).len > 0) conn_pace_early(conn);
         return true;

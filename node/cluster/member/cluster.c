@@ -21,7 +21,6 @@
 
 _Atomic uint64_t cluster_map_version;
 struct cluster_proxy cluster_proxy;
-void (*cluster_before_map)(const struct slotmap *map, uint16_t me);
 
 /* The newest slot map. The lock is held only to swap it or take a reference. */
 static struct {
@@ -45,7 +44,6 @@ void cluster__on_map(void *ctx, struct slotmap *map, uint16_t me)
         slotmap_release(map);
         return;
     }
-    if (cluster_before_map != NULL) cluster_before_map(map, me);
     (void)pthread_mutex_lock(&newest.lock);
     struct slotmap *old = newest.map;
     newest.map = map;
@@ -177,16 +175,22 @@ bool cluster_has_other_groups(const struct worker *w)
            w->map->slots_count > (group != SLOTMAP_NONE ? w->map->groups[group].slots_count : 0u);
 }
 
+/* The import of a standby writes many slots at once, and keeps its primaries in step by itself. */
+static bool feeds_standby(const struct conn *c)
+{
+    return c != NULL && c->module[CONN_MODULE(site)] != NULL;
+}
+
 /* Returns why this node may not run a request although it owns the request's keys, or NULL if it
  * may. */
-static const char *refused(struct worker *w, const struct request *rq)
+static const char *refused(struct worker *w, const struct conn *c, const struct request *rq)
 {
     if (fence_is_closed() && fence_holds(w, rq)) return FENCE_ERROR;
     if (unlikely(rq->spec->any_key != NULL) && rq->spec->any_key(rq->argv, rq->argc) &&
         (cluster_has_other_groups(w) || !cluster_crosses_slots()))
         return "ERR BY option of SORT denied in cluster mode when keys formed by the pattern may "
                "be in different slots, and so is GET";
-    if (unlikely(rq->spec->opcode == OP_SWAPDB) && cluster_has_other_groups(w))
+    if (unlikely(rq->spec->opcode == OP_SWAPDB) && cluster_has_other_groups(w) && !feeds_standby(c))
         return "ERR SWAPDB is not allowed in a cluster of several primaries, which cannot all "
                "swap at one moment";
     return NULL;
@@ -195,7 +199,7 @@ static const char *refused(struct worker *w, const struct request *rq)
 const char *cluster_refuses(const struct request *rq)
 {
     struct worker *w = worker_self();
-    return w->map != NULL ? refused(w, rq) : NULL;
+    return w->map != NULL ? refused(w, NULL, rq) : NULL;
 }
 
 static enum route route(struct worker *w, const struct request *rq, uint16_t *slot_out)
@@ -273,7 +277,7 @@ enum admission cluster_admit(struct conn *c, const struct request *rq, struct re
     uint16_t slot = 0;
     enum route r = has_keys ? route(w, rq, &slot) : ROUTE_HERE;
     if (likely(r == ROUTE_HERE)) {
-        const char *error = refused(w, rq);
+        const char *error = refused(w, c, rq);
         if (unlikely(atomic_load_explicit(&cluster_watch.prefix, memory_order_relaxed) != 0))
             watch_count(c, rq);
         if (likely(error == NULL)) return ADMISSION_RUN;
@@ -330,7 +334,7 @@ bool cluster_admits_next(const struct conn *c, const struct request *rq, uint16_
     struct worker *w = c->worker;
     uint16_t own = *slot;
     /* The command may have been queued before CLUSTER ENABLE. */
-    const char *refusal = refused(w, rq);
+    const char *refusal = refused(w, c, rq);
     if (unlikely(cluster_fence.since_ms != 0) && request_has_key(rq) &&
         rq->key.slot != slot_of_key(rq->argv[rq->spec->keys.first]))
         refusal = "TRYAGAIN The tag rules have changed since this transaction was queued";
@@ -340,7 +344,8 @@ bool cluster_admits_next(const struct conn *c, const struct request *rq, uint16_
     }
     if (!has_slots(c, rq->spec)) return true;
     enum route r = route_inside(w, rq, &own);
-    if (r == ROUTE_HERE && *slot != SLOTMAP_NONE && own != *slot && !cluster_crosses_slots())
+    if (r == ROUTE_HERE && *slot != SLOTMAP_NONE && own != *slot && !cluster_crosses_slots() &&
+        !feeds_standby(c))
         r = ROUTE_CROSSSLOT;
     if (r != ROUTE_HERE) {
         cluster_reply_route(c, r, own, reply);

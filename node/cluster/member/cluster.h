@@ -52,10 +52,6 @@ extern struct cluster_definitions {
     const char *_Atomic admission;
 } cluster_definitions;
 
-/* If set, the control thread calls this function with each new slot map before any worker gets the
- * map. */
-extern void (*cluster_before_map)(const struct slotmap *map, uint16_t me);
-
 /* ---- Functions that worker 0 calls. */
 struct ctl *cluster_solo(void); /* Returns the Raft log of a node without cluster mode, or NULL. */
 void cluster_rewrite_raft_log(void); /* See ctl_rewrite_files(). */

@@ -41,7 +41,9 @@ static void enqueue(struct export_lane *lane, struct export_queue *q,
     const struct journal_head plain = {
         .opcode = head->opcode, .slot = head->slot, .db = head->db, .engine = head->engine};
     /* No slot leaves while it has the record of a transaction, so the target needs none. */
-    if (slot_export.interrupted || (argc > 0 && key_is_reserved(head->db, args[0]))) return;
+    if (slot_export.interrupted ||
+        (argc > 0 && key_is_reserved(head->db, args[0]) && !key_is_place(head->db, args[0])))
+        return;
     (void)pthread_mutex_lock(&lane->lock);
     assert(q->sent + q->unsent == q->records.end);
     flow_backlog_add(&q->records, &plain, false, args, argc);

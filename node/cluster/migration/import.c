@@ -16,6 +16,7 @@
 #include "shard/base/memory/headroom.h"
 #include "shard/base/memory/veto.h"
 #include "shard/db/cold.h"
+#include "shard/db/reserved.h"
 #include "shard/exec/replay.h"
 #include "shard/journal/record.h"
 #include "shard/journal/ship.h"
@@ -171,10 +172,12 @@ enum rc migration__apply_records(struct shard *s, const uint8_t *states, struct 
         args.len = 0;
         for (struct bytes arg; journal_record_arg(&u.args, &arg);)
             buf_add(&args, &arg, sizeof arg);
-        if (u.db >= s->databases)
+        bool lacks_db = u.db >= s->databases &&
+                        (args.len == 0 || !key_is_place(u.db, *(struct bytes *)(void *)args.data));
+        if (lacks_db)
             buf_addf(why, "The slots have keys in database %u: raise `databases` on the target",
                      u.db);
-        if (u.args.len > 0 || u.db >= s->databases)
+        if (u.args.len > 0 || lacks_db)
             rc = RC_CORRUPT;
         else
             rc = u.engine != 0 ? apply_history(s, &u, &args)

@@ -31,6 +31,7 @@ void backup_run_apply(struct exec *x)
     if (!exec_arg_range(x, 2, 0, ENGINE_ID_MAX, NULL, &engine) ||
         !exec_arg_range(x, 3, 0, UINT8_MAX, NULL, &opcode))
         return;
+    (void)exec_peek_type(x, &x->key); /* Inside MULTI, this takes `x` to the key's shard. */
     if (engine == ENGINE_ID(temporal) && opcode == TEMPORAL_SLOT) {
         apply_slot_horizon(x);
         return;

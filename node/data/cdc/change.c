@@ -8,6 +8,7 @@
 
 #include "engines/cdc/group.h"
 #include "engines/cdc/images.h"
+#include "engines/rules/rules.h"
 #include "node/core/commands.h"
 #include "node/data/cdc/fold.h"
 #include "node/data/replication/group/flow.h"
@@ -413,6 +414,41 @@ static void add_part(struct adding *a, const struct journal_record *u)
         bytes_view(count, num_format_i64(count, part_record_writers(&r))));
 }
 
+/* Adds the record as it is to its only change, where that lacks something that a standby needs: the
+ * delivery times and producers' IDs of streams, and definitions and notes. */
+static void add_exact(struct adding *a, size_t at, const struct journal_record *u)
+{
+    bool of_stream = u->engine == 0 && u->argc > 1 &&
+                     (u->opcode == OP_XREADGROUP ||
+                      (u->opcode == OP_XCFGSET && bytes_is(u->args[1], "RECORD")) ||
+                      (u->opcode == OP_XADD && cdc_change_at(&a->to->all, at)->argc <= u->argc));
+    bool of_node =
+        u->engine != 0 && u->slot == JOURNAL_SLOT_ALL && u->log == 0 &&
+        (u->engine == cdc_engine.id ? u->opcode == CDC_NOTE : u->engine != rules_engine.id);
+    if (!of_stream && !of_node) return;
+    char engine[NUM_I64_TEXT_MAX], kind[NUM_I64_TEXT_MAX];
+    const struct bytes head[] = {WORD("BACKUP.APPLY"), of_stream ? u->args[0] : WORD(""),
+                                 bytes_view(engine, num_format_u64(engine, u->engine)),
+                                 bytes_view(kind, num_format_u64(kind, u->opcode))};
+    uint32_t skip = of_stream ? 0 : 2, argc = u->argc - of_stream;
+    size_t more = words_bytes(head, COUNT_OF(head)) + words_bytes(u->args, u->argc);
+    more = (more + 7) & ~(size_t)7;
+    if (!cdc_try_room(&a->to->all, more, 1)) {
+        a->rc = RC_NOMEM;
+        return;
+    }
+    struct cdc_change *c = cdc_change_at(&a->to->all, at);
+    const uint8_t *end = c->words;
+    for (uint32_t i = 0; i <= c->argc; i++)
+        (void)cdc_next_word(&end);
+    put_words(put_words(c->words + (end - c->words), head + skip, COUNT_OF(head) - skip),
+              u->args + of_stream, argc);
+    c->exact = COUNT_OF(head) - skip + argc;
+    c->size += more;
+    a->to->all.len += more;
+    if (c->scope == CHANGE_NOTHING && !a->to->in_shift) c->scope = CHANGE_RECORD;
+}
+
 /* The changes stay in their places, because cursors count them. */
 static void hide_group(struct cdc_changes *to)
 {
@@ -424,6 +460,7 @@ enum rc cdc_changes_add(struct cdc_changes *to, const struct journal_record *u)
 {
     struct adding a = {.to = to, .u = *u, .rc = RC_OK};
     uint32_t count = to->count;
+    size_t at = to->all.len;
     if (to->all.len == 0) to->spare_bytes = SPARE_BYTES;
     to->spare_bytes += (int64_t)(SPARE_PER_BYTE * words_bytes(u->args, u->argc) + to->image.len);
     if (!u->joined) to->group_at = to->all.len;
@@ -436,5 +473,8 @@ enum rc cdc_changes_add(struct cdc_changes *to, const struct journal_record *u)
     if (u->engine == cdc_engine.id) add_own_record(&a, u);
     a.scope = flow_marks_copying(u) ? CHANGE_COPYING : CHANGE_NOTHING;
     if (to->count == count) add(&a, 0, NULL, 0, NULL, 0);
+    if (a.rc == RC_OK && to->count == count + 1 && at < to->all.len &&
+        cdc_change_at(&to->all, to->group_at)->fold_cause == FOLD_NONE)
+        add_exact(&a, at, u);
     return a.rc;
 }

@@ -22,6 +22,7 @@ enum change_scope {
     CHANGE_FUNCTIONS,
     /* Says that its transaction is a part of one across nodes. Consumers get it only on request. */
     CHANGE_PART,
+    CHANGE_RECORD, /* Only a standby gets it, as its `exact` words. */
     /* Stands for changes of keys that could not be kept. Its one argument is a prefix of all those keys. */
     CHANGE_FOLDED,
     /* A tick (a position marker; see ticker.h). Its arguments are those of the WAL record. */
@@ -37,6 +38,8 @@ struct cdc_change {
     int64_t ms;
     /* Number of arguments, including the command name. After a fold, the number of changes. */
     uint32_t argc;
+    /* If not 0, so many words follow the arguments, which a standby gets instead of them. */
+    uint32_t exact;
     uint16_t log, slot;
     uint8_t db, opcode, scope, key_at, fold_cause;
     bool joined;

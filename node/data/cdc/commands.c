@@ -97,7 +97,9 @@ static const char *parse_option(struct bytes name, struct bytes value, struct cd
                    ? NULL
                    : "ERR DB index is out of range";
     if (bytes_is(name, "FORMAT")) {
-        rq->view.as_resp = bytes_is(value, "RESP");
+        rq->view.for_standby = bytes_is(value, "STANDBY");
+        rq->view.shows_parts |= rq->view.for_standby;
+        rq->view.as_resp = rq->view.for_standby || bytes_is(value, "RESP");
         return rq->view.as_resp || bytes_is(value, "JSON") ? NULL : "ERR FORMAT is JSON or RESP";
     }
     if (bytes_is(name, "PARTS")) {
@@ -251,13 +253,14 @@ static bool parse_part_view(const struct call *c, struct cdc_request *rq)
     int64_t proto, form;
     if (c->argc != 10 || !in_range(c->argv[4], 1, INT64_MAX, &rq->limit) ||
         !in_range(c->argv[5], 2, 3, &proto) ||
-        !in_range(c->argv[6], 0, PART_AS_RESP | PART_SHOWS_PARTS, &form) ||
+        !in_range(c->argv[6], 0, PART_AS_RESP | PART_SHOWS_PARTS | PART_FOR_STANDBY, &form) ||
         !in_range(c->argv[7], -1, SHARDS_MAX, &rq->view.shard) ||
         !in_range(c->argv[8], -1, DATABASES_MAX, &rq->view.db) || c->argv[9].len > CDC_PREFIX_MAX)
         return false;
     rq->view.proto = (uint8_t)proto;
     rq->view.as_resp = form & PART_AS_RESP;
     rq->view.shows_parts = form & PART_SHOWS_PARTS;
+    rq->view.for_standby = form & PART_FOR_STANDBY;
     rq->view.prefix_len = c->argv[9].len;
     if (c->argv[9].len > 0) memcpy(rq->view.prefix, c->argv[9].data, c->argv[9].len);
     return true;

@@ -120,8 +120,9 @@ static void hear(void *coordinator, struct bytes wire)
 static bool ask(struct run *r, uint16_t member, const char *verb, uint64_t number)
 {
     const struct cdc_request *rq = &r->job->rq;
-    int form =
-        (rq->view.as_resp ? PART_AS_RESP : 0) | (rq->view.shows_parts ? PART_SHOWS_PARTS : 0);
+    int form = (rq->view.as_resp ? PART_AS_RESP : 0) |
+               (rq->view.shows_parts ? PART_SHOWS_PARTS : 0) |
+               (rq->view.for_standby ? PART_FOR_STANDBY : 0);
     const int64_t numbers[] = {(int64_t)number, rq->limit - (int64_t)r->job->events,
                                rq->view.proto,  form,
                                rq->view.shard,  rq->view.db};

@@ -192,10 +192,3 @@ struct stream_place *stream_cursor_in_snapshot(struct stream_cursor *c)
         if (p->node != 0) return p;
     return NULL;
 }
-
-uint32_t stream_number(const void *id)
-{
-    const uint8_t *b = id;
-    uint32_t number = (uint32_t)b[0] << 24 | (uint32_t)b[1] << 16 | (uint32_t)b[2] << 8 | b[3];
-    return number != 0 ? number : 1;
-}

@@ -4,6 +4,7 @@
 #ifndef MOON_NODE_DATA_CDC_CURSOR_H
 #define MOON_NODE_DATA_CDC_CURSOR_H
 
+#include "engines/cdc/group.h"
 #include "shard/base/buf.h"
 #include "shard/base/limits.h"
 
@@ -62,7 +63,5 @@ struct stream_place *stream_cursor_find(struct stream_cursor *c, uint32_t group)
 struct stream_place *stream_cursor_add(struct stream_cursor *c, uint32_t group);
 /* Returns the first position whose snapshot is unread, or NULL. */
 struct stream_place *stream_cursor_in_snapshot(struct stream_cursor *c);
-/* Returns a nonzero number for a group or node, made from the first bytes of its ID. */
-uint32_t stream_number(const void *id);
 
 #endif

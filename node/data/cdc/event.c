@@ -2,9 +2,11 @@
  * events (see event.h). Only the reader thread runs it. */
 #include "node/data/cdc/event.h"
 
+#include "engines/cdc/images.h"
 #include "engines/cdc/json.h"
 #include "node/core/node.h"
 #include "shard/base/minmax.h"
+#include "shard/rdb/standby_event.h"
 #include "shard/types/engine_value.h"
 #include "version.h"
 
@@ -71,6 +73,7 @@ static bool passes(const struct cdc_view *v, const struct cdc_change *c)
 {
     if (c->scope >= CHANGE_TICK || (c->is_move && v->hides_moves)) return false;
     if (c->scope == CHANGE_PART) return v->shows_parts;
+    if (c->scope == CHANGE_RECORD) return v->for_standby;
     if (c->scope == CHANGE_FOLDED) return overlaps(v, cdc_change_key(c));
     if (c->scope == CHANGE_FUNCTIONS)
         return v->shard <= 0 && v->db < 0 && v->prefix_len == 0 && is_owned(v, 0);
@@ -218,6 +221,58 @@ static void reply_resp(struct reply *r, const struct event *e)
     }
 }
 
+/* ---- Formatting an event for a standby. */
+
+static void reply_for_standby(struct reply *r, const struct event *e)
+{
+    static struct buf out = {.tag = MEM_REPLY};
+    static uint8_t slots[SLOT_COUNT / 8];
+    const struct cdc_change *c = e->change;
+    struct standby_event head = {.group = e->view->group, .db = c->db, .begins = e->seq == 1};
+    struct bytes key = c->scope == CHANGE_KEY ? cdc_change_key(c) : BYTES_LIT(""), word[4] = {{0}};
+    const uint8_t *words = e->words, *at;
+    uint32_t argc = c->exact != 0 ? c->exact : c->argc;
+    uint64_t count = 0;
+    for (uint32_t i = 0; c->exact != 0 && i < c->argc; i++)
+        (void)cdc_next_word(&words);
+    at = words;
+    for (uint32_t i = 0; i < COUNT_OF(word) && i < argc; i++)
+        word[i] = cdc_next_word(&at);
+    if (c->scope == CHANGE_PART) {
+        head.kind = EVENT_PART;
+        key = word[1];
+        head.count = num_parse_u64(word[2], &count) ? (uint32_t)count : 0;
+    } else if (c->scope == CHANGE_RECORD && c->slot == JOURNAL_SLOT_ALL) {
+        bool is_note = num_parse_u64(word[0], &count) && count == cdc_engine.id && argc > 3;
+        head.kind = is_note ? EVENT_NOTE : EVENT_DEFINITION;
+        if (is_note) key = word[3];
+    } else if (c->scope == CHANGE_RECORD) {
+        key = word[1];
+    } else {
+        head.kind = c->scope == CHANGE_FUNCTIONS   ? EVENT_FUNCTIONS
+                    : c->scope == CHANGE_DATABASES ? EVENT_DATABASES
+                    : c->opcode == OP_RENAME       ? EVENT_RENAME
+                                                   : EVENT_KEY;
+    }
+    if (e->ranges > 0) key = bytes_view(memset(slots, 0, sizeof slots), sizeof slots);
+    for (uint32_t i = 0; i < e->ranges; i++)
+        for (uint32_t slot = flushed[i][0]; slot <= flushed[i][1]; slot++)
+            slots[slot / 8] |= (uint8_t)(1u << slot % 8);
+    struct reply body = {.out = &out, .proto = 2};
+    buf_add(&out, &head, sizeof head);
+    buf_add_bytes(&out, key);
+    reply_array(&body, argc);
+    for (uint32_t i = 0; i < argc; i++)
+        reply_bulk(&body, cdc_next_word(&words));
+    head.key_bytes = (uint32_t)key.len;
+    head.body_bytes = out.len - sizeof head - key.len;
+    memcpy(out.data, &head, sizeof head);
+    buf_add(&out, &(uint64_t){0}, event_size(&head) - out.len);
+    reply_bulk(r, buf_bytes(&out));
+    out.len = 0;
+    buf_shrink(&out, SHORT_BYTES);
+}
+
 bool cdc_view_lacks_value(const struct cdc_view *view, const struct buf *changes)
 {
     for (size_t i = 0; i < changes->len; i += cdc_change_at(changes, i)->size) {
@@ -244,6 +299,7 @@ static size_t json_bytes(struct bytes text)
 static size_t event_bytes(const struct event *e)
 {
     const struct cdc_change *c = e->change;
+    if (e->view->for_standby) return FRAME_BYTES + 2 * (c->size + (size_t)c->argc * 8);
     if (e->view->as_resp) return FRAME_BYTES + c->size + (size_t)c->argc * NUM_I64_TEXT_MAX / 2;
     return FRAME_BYTES + json_bytes(bytes_view(c, c->size)) +
            (c->scope == CHANGE_KEY ? json_bytes(cdc_change_key(c)) : 0);
@@ -277,7 +333,9 @@ enum rc cdc_add_events(struct buf *out, const struct cdc_view *view, const struc
         }
         if (!cdc_try_room(out, event_bytes(&e), view->group != 0 ? GROUP_COPIES : NODE_COPIES))
             return RC_NOMEM;
-        (view->as_resp ? reply_resp : reply_json)(&reply, &e);
+        (view->for_standby ? reply_for_standby
+         : view->as_resp   ? reply_resp
+                           : reply_json)(&reply, &e);
     }
     *events += e.total;
     return RC_OK;

@@ -10,6 +10,7 @@ struct cdc_view {
     int64_t shard, db; /* Filters by shard and by database; -1 means all. */
     bool as_resp;
     bool shows_parts; /* Each part of a transaction across nodes gets an event that names it. */
+    bool for_standby; /* Events are as in shard/rdb/standby_event.h. */
     uint8_t proto;
     /* The fields below are for the stream of a group or cluster. `owned` is NULL, or a bitmap of
      * the hash slots for which this group reports. */

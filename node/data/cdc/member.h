@@ -14,7 +14,11 @@
 /* Another group's changes must be read first. The error code is followed by that group's number. */
 #define PART_WAITS "WAITS"
 
-enum { PART_AS_RESP = 1, PART_SHOWS_PARTS = 2 }; /* The bits of a READ's argument `form`. */
+enum {
+    PART_AS_RESP = 1,
+    PART_SHOWS_PARTS = 2,
+    PART_FOR_STANDBY = 4
+}; /* The bits of a READ's argument `form`. */
 
 enum progress cdc_member_run(const struct cdc_log *log, struct cdc_job *job, uint64_t now_ms);
 /* Releases WAL that is no longer needed, marks CDC slots that lag too far as broken, and updates

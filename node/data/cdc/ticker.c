@@ -161,7 +161,8 @@ static void on_record(struct shard_tap *t, const struct journal_head *head, bool
 {
     struct watcher *w = container_of(t, struct watcher, tap);
     (void)joined, (void)args, (void)argc;
-    if (head->engine == 0 && head->opcode != OP_TX)
+    /* A standby also reads definitions and notes, which concern all slots. */
+    if (head->engine == 0 ? head->opcode != OP_TX : head->slot == JOURNAL_SLOT_ALL)
         atomic_store_explicit(&w->written, true, memory_order_relaxed);
     if (head->engine != ENGINE_ID(cdc) || head->opcode != CDC_TICK) return;
     w->written = false;

@@ -246,7 +246,8 @@ void load_report(uint64_t bytes)
         for (uint32_t db = 0; db < DATABASES_MAX; db++) {
             uint64_t here = db_count(node.workers[i]->shard.ks, (uint8_t)db);
             keys += here;
-            if (db < config.databases || here == 0 || (db == RESERVED_DB && config.cluster_enabled))
+            if (db < config.databases || here == 0 ||
+                (db == RESERVED_DB && (config.cluster_enabled || here <= PLACES_OF_ONE_NODE)))
                 continue;
             hidden += here;
             if (db > last) last = db;

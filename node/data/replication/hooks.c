@@ -78,7 +78,6 @@ __attribute__((noinline)) static void see_to_due(struct worker *w)
     if (due & WAKE_DEMOTED) on_demoted(w);
     if (due & (WAKE_DEMOTED | WAKE_WAITERS)) wait_check(w);
     if ((due & WAKE_SYNC) && w->shard.journal != NULL) journal_sync_now(w->shard.journal);
-    if (due & WAKE_POSITIONS) role_site.begin_positions(w);
     if (due & WAKE_STAGING) staging_wake(w);
     if (due & WAKE_CONTROL) control_step(w);
     if (due & WAKE_REPLICAS) replicas_send(w);

@@ -13,9 +13,7 @@ enum replication_wake {
     WAKE_REPLICAS = 1 << 3, /* The worker's replicas can be sent more, or must be closed. */
     WAKE_STAGING = 1 << 4,  /* Keys of a full sync have arrived. */
     WAKE_CONTROL = 1 << 5,  /* Worker 0 has node-wide work to do (psync/control.h). */
-    /* `moonctl import` has begun to read the stream (node/data/site/landmarks.h). */
-    WAKE_POSITIONS = 1 << 6,
-    WAKE_SYNC = 1 << 7, /* Another node waits for a sync of the WAL. */
+    WAKE_SYNC = 1 << 7,     /* Another node waits for a sync of the WAL. */
 };
 /* Wakes the workers in the bit mask. Each handles `why` at the end of its next event-loop
  * iteration. Any thread may call it. */

@@ -28,8 +28,7 @@ extern struct role_site {
     const char *(*refuses)(const struct conn *c, bool writes);
     void (*open_soon)(void);
     bool (*awaits_election)(void);
-    void (*describe_snapshot)(struct buf *about);
-    module_step *begin_positions;
+    void (*mark_snapshot)(struct buf *about);
 } role_site;
 
 /* ---- The state that each kind of replication reports through its role_source. */

@@ -140,6 +140,9 @@ static void begin(struct call *call, struct wait *wanted, int64_t timeout_ms)
     }
     struct worker *w = c->worker;
     assert(worker_is_self(w) && c->module[CONN_MODULE(wait)] == NULL && timeout_ms >= 0);
+    /* The import of a standby waits for each of its batches, so it gets no share of a later sync. */
+    if (wanted->logs > 0 && c->module[CONN_MODULE(site)] != NULL)
+        replication_wake(UINT64_MAX, WAKE_SYNC);
     struct wait *x = mem_alloc(MEM_EXEC, sizeof *x);
     *x = *wanted;
     x->conn = c;

@@ -8,16 +8,40 @@
 #include "node/data/persistence/aside.h"
 #include "node/data/replication/group/facts.h"
 #include "node/data/site/compare.h"
-#include "node/data/site/landmarks.h"
+#include "node/data/site/notes.h"
 #include "node/data/site/site.h"
+#include "shard/base/rng.h"
+#include "shard/base/sha.h"
+#include "shard/db/reserved.h"
+#include "shard/exec/replay.h"
+#include "shard/resp/fields.h"
+#include "shard/types/str.h"
 #include "shard/types/value.h"
 
 #define ATTEMPTS 20u
+#define PLACE_NAME_BYTES_MAX 28u /* The record of a transaction has a longer name. */
 #define ERR_EPOCH "NOPERM This site was promoted, or follows another import, since this one began"
 
-enum verb { FOLLOW, PROMOTE, CLOSE, OPEN, FOLLOWED, RENAMED, GAPS_ADD, GAPS_REMOVE, MISNAMED };
+#define ERR_LEVEL "ERR jobs need a finished upgrade: run `moonctl cluster upgrade finish`"
+
+/* Those from RESUME on take effect only in the epoch that they name, as FOLLOW does. */
+enum verb {
+    FOLLOW,
+    PROMOTE,
+    CLOSE,
+    OPEN,
+    FOLLOWED,
+    RENAMED,
+    DECLARE,
+    RESUME,
+    GAPS_ADD,
+    GAPS_REMOVE,
+    WHOLE,
+    MISNAMED
+};
 struct site_change {
     enum verb verb;
+    enum job_kind job;
     struct site_record given;
     uint32_t attempts;
     struct everywhere *ask; /* NULL if no client waits. */
@@ -32,16 +56,18 @@ struct site_change {
 /* Applies a change to the site's record. Returns an error, or NULL. */
 static const char *edit(const struct site_change *c, struct site_record *r)
 {
-    const struct site_record before = *r;
-    if ((c->verb == FOLLOW || c->verb >= GAPS_ADD) && r->epoch != c->given.epoch) return ERR_EPOCH;
+    uint64_t flags = r->flags;
+    bool is_same_peer = strcmp(r->peer, c->given.peer) == 0;
+    if ((c->verb == FOLLOW || c->verb >= RESUME) && r->epoch != c->given.epoch) return ERR_EPOCH;
+    if (c->verb == FOLLOW || c->verb == GAPS_ADD) r->flags &= ~(uint64_t)SITE_PLACED;
     if (c->verb == FOLLOW || c->verb == CLOSE) memcpy(r->peer, c->given.peer, sizeof r->peer);
     switch (c->verb) {
     case FOLLOW:
-        if ((r->flags & SITE_STANDBY) == 0 || strcmp(before.peer, r->peer) != 0)
-            memset(r->gaps, 0xff, sizeof r->gaps);
+        if ((r->flags & SITE_STANDBY) == 0 || !is_same_peer) memset(r->gaps, 0xff, sizeof r->gaps);
         r->flags |= SITE_STANDBY | c->given.flags;
         break;
     case PROMOTE:
+        if (r->flags & SITE_STANDBY) r->promoted_us = clock_wall_us(&clock_real);
         if (r->flags & SITE_STANDBY) r->flags &= SITE_FOLLOWED | SITE_MISNAMED;
         memset(r->gaps, 0, sizeof r->gaps);
         break;
@@ -58,6 +84,19 @@ static const char *edit(const struct site_change *c, struct site_record *r)
     case MISNAMED:
         r->flags |= c->verb == FOLLOWED ? SITE_FOLLOWED : SITE_MISNAMED;
         return NULL;
+    case DECLARE:
+        if (r->job_password[0] == 0)
+            memcpy(r->job_password, c->given.job_password, sizeof r->job_password);
+        memcpy(r->jobs[c->job], c->given.jobs[c->job], JOB_BYTES);
+        return NULL;
+    case RESUME:
+        if ((r->flags & SITE_STANDBY) == 0) return ERR_EPOCH;
+        if (c->given.peer[0] != 0) memcpy(r->peer, c->given.peer, sizeof r->peer);
+        break;
+    case WHOLE:
+        memset(r->gaps, 0, sizeof r->gaps);
+        r->flags |= SITE_PLACED;
+        return NULL;
     case GAPS_ADD:
     case GAPS_REMOVE:
         for (size_t i = 0; i < sizeof r->gaps; i++)
@@ -65,7 +104,7 @@ static const char *edit(const struct site_change *c, struct site_record *r)
                                                        : r->gaps[i] & ~c->given.gaps[i]);
         return NULL;
     }
-    r->epoch += c->verb == FOLLOW || r->flags != before.flags;
+    r->epoch += c->verb == FOLLOW || c->verb == RESUME || r->flags != flags;
     return NULL;
 }
 
@@ -87,6 +126,7 @@ static void propose(struct site_change *c, struct ctl *ctl)
                                 .expect_version = site_read(t, &r)};
     const char *why = edit(c, &r);
     if (config.cluster_enabled && topology_level(t) < LEVEL_0_3) why = ROUTE_TOO_OLD;
+    if (r.job_password[0] == 0) put.value.len = SITE_PLAIN_BYTES;
     if (why != NULL)
         finish(c, ctl, "", why);
     else if (!ctl_propose(ctl, &c->call, TOPO_CATALOG_PUT, &put, &why))
@@ -193,6 +233,72 @@ static void run_follow(struct call *c)
         reply_error(c->reply, ERR_SYNTAX);
 }
 
+static void run_resume(struct call *c)
+{
+    struct site_record r = {.epoch = 0};
+    if (num_parse_u64(c->argv[2], &r.epoch) && c->argc <= 4 &&
+        (c->argc == 3 || read_name(c->argv[3], &r)))
+        send_change(c, RESUME, &r);
+    else
+        reply_error(c->reply, ERR_SYNTAX);
+}
+
+/* The node passes a declaration to moonctl, so it names nothing that runs a program or shows a file. */
+static bool is_declaration(enum job_kind kind, struct bytes lines)
+{
+    static const char *const allowed[JOB_KINDS] = {
+        "keep keep-last every interval prove-every max-rate adopt s3-endpoint s3-region "
+        "AWS_ACCESS_KEY_ID AWS_SECRET_ACCESS_KEY AWS_SESSION_TOKEN " JOB_INHERITED,
+        "source-cacert source-cert source-key MOONCTL_SOURCE_AUTH"};
+    struct bytes url = fields_cut(&lines, '\n'), names = bytes_of(allowed[kind]);
+    if (kind == JOB_BACKUP ? !bytes_begins(url, "url:/") && !bytes_begins(url, "url:s3://")
+                           : !bytes_begins(url, "url:redis") || memchr(url.data, '@', url.len))
+        return false;
+    /* Each name comes at most once, in the order of the list. */
+    for (struct bytes line; lines.len > 0;) {
+        line = fields_cut(&lines, '\n');
+        struct bytes name = fields_cut(&line, ':');
+        do {
+            if (names.len == 0) return false;
+        } while (!bytes_equal(fields_cut(&names, ' '), name));
+    }
+    return true;
+}
+
+static void run_job(struct call *c)
+{
+    const struct slotmap *map = call_conn(c)->worker->map;
+    struct site_change *change = change_new(DECLARE);
+    struct bytes lines = c->argv[c->argc - 1];
+    bool is_text = lines.len < JOB_BYTES;
+    change->job = bytes_is(c->argv[2], "backup") ? JOB_BACKUP : JOB_STANDBY;
+    for (size_t i = 0; i < lines.len; i++)
+        is_text &= lines.data[i] >= ' ' || lines.data[i] == '\n';
+    if (c->argc > 4 || (change->job == JOB_STANDBY && !bytes_is(c->argv[2], "standby"))) {
+        reply_error(c->reply, ERR_SYNTAX);
+    } else if (map != NULL && map->level < LEVEL_0_4) {
+        reply_error(c->reply, ERR_LEVEL);
+    } else if (c->argc == 3) {
+        site_get(&change->given);
+        reply_bulk_text(c->reply, change->given.jobs[change->job]);
+    } else if (!is_text || (lines.len > 0 && !is_declaration(change->job, lines))) {
+        reply_errorf(c->reply,
+                     "ERR a job has a URL and known options, in under %u bytes and without control "
+                     "characters: use `moonctl cluster set`",
+                     JOB_BYTES);
+    } else {
+        uint8_t secret[32];
+        char password[SHA256_TEXT];
+        rng_secret(secret, sizeof secret);
+        sha256_text(bytes_view(secret, sizeof secret), password);
+        memcpy(change->given.job_password, password, sizeof change->given.job_password - 1);
+        if (lines.len > 0) memcpy(change->given.jobs[change->job], lines.data, lines.len);
+        worker_ask(c, 0, begin, reply, change);
+        return;
+    }
+    mem_free(MEM_CLUSTER, change, sizeof *change);
+}
+
 static void run_close(struct call *c)
 {
     struct site_record r = {.epoch = 0};
@@ -229,6 +335,12 @@ static void run_gaps(struct call *c)
     }
     memcpy(r.gaps, c->argv[3].data, sizeof r.gaps);
     send_change(c, adds ? GAPS_ADD : GAPS_REMOVE, &r);
+}
+
+static void run_whole(struct call *c)
+{
+    if (is_attached(c))
+        send_change(c, WHOLE, &(struct site_record){.epoch = site_attached_to(call_conn(c))});
 }
 
 static void run_dead_letters(struct call *c)
@@ -316,7 +428,47 @@ static void run_info(struct call *c)
 
 static void run_fork(struct call *c)
 {
-    reply_lines(c, landmarks_write_fork);
+    reply_bulk_text(c->reply, "");
+}
+
+static void run_place(struct exec *x)
+{
+    const struct journal_record u = {.args = x->argv + 2,
+                                     .argc = 2,
+                                     .opcode = OP_SET,
+                                     .slot = slot_of_key(x->argv[2]),
+                                     .db = RESERVED_DB};
+    (void)exec_peek_type(x, &x->key); /* Inside MULTI, this takes `x` to the key's shard. */
+    if ((site_flags() & SITE_STANDBY) == 0 || !key_is_place(RESERVED_DB, x->argv[2]) ||
+        x->argv[2].len > PLACE_NAME_BYTES_MAX || x->argv[3].len == 0 || x->argv[3].data[0] < 'A')
+        reply_error(x->reply, "ERR Only the import of a standby stores its place");
+    else if (shard_apply_admitted(x->shard, u))
+        reply_ok(x->reply);
+    else
+        exec_reply_nomem(x);
+}
+
+struct listing {
+    struct reply *reply;
+    int64_t count;
+};
+
+static void list_place(void *listing, struct record *r)
+{
+    struct listing *l = listing;
+    char digits[NUM_I64_TEXT_MAX];
+    if (!key_is_place(RESERVED_DB, record_key(r)) || record_type(r) != VALUE_STRING) return;
+    reply_bulk(l->reply, str_view(r, digits));
+    l->count++;
+}
+
+static void run_places(struct exec *x)
+{
+    struct listing l = {x->reply, 0};
+    struct reply_later array = reply_later(x->reply, '*');
+    for (uint32_t slot = 0; (slot = db_next_slot(x->ks, RESERVED_DB, slot)) < SLOT_COUNT; slot++)
+        db_slot_each(x->ks, RESERVED_DB, (uint16_t)slot, list_place, &l);
+    reply_later_done(x->reply, array, l.count);
 }
 
 static void run_digest(struct exec *x)
@@ -347,13 +499,22 @@ static const struct cmd_spec subs[] = {
      .complexity = "O(N), N the size of the value", .summary = "Returns a checksum of a key's value and expiry.", .syntax = "key"},
     {.name = "FOLLOW", .run_conn = run_follow, .arity = -4, ASKS, .summary = "Makes the site the standby of another.", .syntax = "epoch source [CLOSED]"},
     {.name = "FOLLOWED", .run_conn = run_plain_change, .arity = 2, ASKS, .summary = "Notes that the site has a standby.", .syntax = ""},
-    {.name = "FORK", .run_conn = run_fork, .arity = 2, ASKS, .summary = "Returns where this primary's data stood when it was promoted.", .syntax = ""},
+    {.name = "FORK", .run_conn = run_fork, .arity = 2, ASKS, .summary = "Returns an empty string. Only moonctl 0.3.0 and older send it.", .syntax = ""},
     {.name = "GAPS", .run_conn = run_gaps, .arity = 4, ASKS, .summary = "Records the slots of which a standby has no complete copy.", .syntax = "<ADD | REMOVE> bitmap"},
     {.name = "HELP", .run_conn = spec_run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE, .spread = SPREAD_CONN, .complexity = "O(1)", ROW, .summary = "Returns helpful text about the subcommands.", .syntax = ""},
     {.name = "INFO", .run_conn = run_info, .arity = 2, ASKS, .summary = "Returns the site's name, role and epoch.", .syntax = ""},
+    {.name = "JOB", .run_conn = run_job, .arity = -3, .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_STALE | CMD_NO_MULTI | CMD_SKIP_MONITOR | CMD_SKIP_SLOWLOG, .spread = SPREAD_CONN, .complexity = "O(1)", ROW,
+     .summary = "Returns, declares or ends a job that the site runs by itself.", .syntax = "<BACKUP | STANDBY> [declaration]"},
+    {.name = "NOTE", .run_conn = notes_run_note, .arity = 5, ASKS, .summary = "Marks this moment in the changes that a standby reads, and returns facts about the keys.", .syntax = "id <ALWAYS | IF-FACTS> <NONE | SLOTS | KEYS>"},
     {.name = "OPEN", .run_conn = run_plain_change, .arity = 2, ASKS, .summary = "Makes a closed site take writes again.", .syntax = ""},
+    {.name = "PLACE", .run = run_place, .arity = 4, .flags = CMD_WRITE | CMD_ADMIN | CMD_NOSCRIPT | CMD_SKIP_MONITOR, ROW, .keys = {2, 2, 1}, .spread = SPREAD_KEY, .key_flags = KEY_OW | KEY_UPDATE, .proxy = VIA_SLOT,
+     .complexity = "O(N), N the size of the value", .summary = "Stores a standby's place in its source's changes, in a hidden key.", .syntax = "key value"},
+    {.name = "PLACES", .run = run_places, .arity = 2, .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_NO_MULTI | CMD_NO_VALUE, ROW, .spread = SPREAD_EVERY_CONCAT,
+     .complexity = "O(N), N the size of the values", .summary = "Returns the values that SITE PLACE has stored on this node.", .syntax = ""},
     {.name = "PROMOTE", .run_conn = run_plain_change, .arity = 2, ASKS, .summary = "Puts a standby on its own, and ends its import for good.", .syntax = ""},
     {.name = "REPORT", .run_conn = run_report, .arity = 3, ASKS, .summary = "Tells a standby's node how far it lags.", .syntax = "milliseconds"},
+    {.name = "RESUME", .run_conn = run_resume, .arity = -3, ASKS, .summary = "Begins a standby's next epoch, in which it keeps its place and refuses earlier imports.", .syntax = "epoch [source]"},
+    {.name = "WHOLE", .run_conn = run_whole, .arity = 2, ASKS, .summary = "Records that a standby has a whole copy, and its place with it.", .syntax = ""},
 };
 static const struct cmd_spec rows[] = {
     {.name = "SITE", .arity = -2, .group = "server", .preset = PRESET_ADMIN, .since = "9.0.0", .complexity = "Depends on subcommand.", .summary = "A container for the commands with which moonctl keeps a second site.", .syntax = "", .subs = subs, .subs_count = COUNT_OF(subs)},

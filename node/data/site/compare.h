@@ -7,5 +7,6 @@
 /* Goes on describing the worker's shard, if an import wants that. Call it once a second. */
 void site_compare_cron(struct worker *w);
 void site_run_check(struct exec *x); /* The handler of SITE CHECK, on every shard. */
+uint64_t site_rules_digest(void);
 
 #endif

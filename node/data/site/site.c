@@ -4,14 +4,18 @@
 
 #include <inttypes.h>
 
+#include "node/access/acl/acl.h"
 #include "node/cluster/member/cluster.h"
 #include "node/data/persistence/lives.h"
 #include "node/data/replication/group/facts.h"
+#include "node/data/replication/group/flow.h"
 #include "node/data/replication/role.h"
 #include "node/data/site/compare.h"
-#include "node/data/site/landmarks.h"
+#include "node/data/site/notes.h"
 #include "node/operator/admin/info.h"
 #include "shard/base/log.h"
+#include "shard/base/sha.h"
+#include "shard/db/reserved.h"
 #include "shard/journal/follow.h"
 
 #define ERR_STANDBY                                                                                \
@@ -21,11 +25,12 @@
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 static struct { /* Guarded by the lock. */
     struct site_record record;
+    uint64_t version;
     uint32_t level, attached;
     uint64_t equal_ms; /* The standby has all the data that its source had at this time. */
     bool has_report;
 } site;
-static _Atomic uint64_t flags, epoch;
+static _Atomic uint64_t flags, epoch, last_move;
 /* The site epoch in which CONFIG SET reopened the site for writes. */
 static _Atomic uint64_t opened_in;
 
@@ -56,15 +61,34 @@ uint64_t site_read(const struct topology *t, struct site_record *out)
     const struct topo_item *item =
         topology_item_find(t, TOPO_CATALOG, TOPO_CATALOG_AGENT, BYTES_LIT(SITE_ITEM));
     *out = (struct site_record){.name = topology_cluster_id(t)};
-    if (item != NULL && item->value.len >= sizeof *out) memcpy(out, item->value.data, sizeof *out);
+    if (item != NULL && item->value.len >= SITE_PLAIN_BYTES)
+        memcpy(out, item->value.data,
+               item->value.len >= sizeof *out ? sizeof *out : SITE_PLAIN_BYTES);
     out->peer[SITE_NAME_BYTES - 1] = 0;
     return item != NULL ? item->version : 0;
 }
 
+uint64_t site_last_move(void)
+{
+    return last_move;
+}
+
+static uint64_t last_move_in(const struct topology *t)
+{
+    uint64_t last = 0;
+    for (uint32_t i = 0; i < topology_migrations(t); i++) {
+        const struct topo_migration *m = topology_migration_at(t, i);
+        if (m->state < TOPO_MIG_DONE) return UINT64_MAX;
+        if (m->changed > last) last = m->changed;
+    }
+    return last;
+}
+
 void site_observe(const struct topology *t)
 {
+    last_move = last_move_in(t);
     (void)pthread_mutex_lock(&lock);
-    (void)site_read(t, &site.record);
+    site.version = site_read(t, &site.record);
     site.level = topology_level(t);
     uint64_t now = site.record.flags, changed = atomic_exchange(&flags, now) ^ now;
     bool is_new = atomic_exchange(&epoch, site.record.epoch) != site.record.epoch;
@@ -81,6 +105,24 @@ void site_observe(const struct topology *t)
                    "in epoch %" PRIu64 "{epoch} this site is %s{site_role}, and %s{door} to writes",
                    site_epoch(), now & SITE_STANDBY ? "a standby" : "on its own",
                    now & (SITE_CLOSED | SITE_STANDBY) ? "closed" : "open");
+}
+
+void site_get(struct site_record *out)
+{
+    (void)pthread_mutex_lock(&lock);
+    *out = site.record;
+    (void)pthread_mutex_unlock(&lock);
+}
+
+static bool is_job(struct bytes name, struct bytes password)
+{
+    char given[SHA256_TEXT], own[SHA256_TEXT];
+    if (!bytes_is(name, JOB_USER) || password.len == 0) return false;
+    sha256_text(password, given);
+    (void)pthread_mutex_lock(&lock);
+    sha256_text(bytes_of(site.record.job_password), own);
+    (void)pthread_mutex_unlock(&lock);
+    return memcmp(given, own, sizeof own) == 0;
 }
 
 void site_open_soon(void)
@@ -181,6 +223,12 @@ void site_describe(struct buf *out)
 {
     (void)pthread_mutex_lock(&lock);
     add_state(out);
+    buf_addf(out, "site_resumes:%d\r\nsite_version:%" PRIu64 "\r\n", (flags & SITE_PLACED) != 0,
+             site.version);
+    buf_addf(out, "site_places:%d\r\nsite_notes:%d\r\nsite_layout:%" PRIu64 "\r\n",
+             config.databases <= RESERVED_DB &&
+                 (!config.cluster_enabled || site.level >= LEVEL_0_4),
+             notes_are_possible(), notes_layout());
     buf_addf(out, "site_supported:%d\r\nsite_lag_known:%d\r\nsite_peer:%s\r\nsite_name:",
              site.level >= LEVEL_0_3, site.has_report, site.record.peer);
     for (size_t i = 0; i < sizeof site.record.name.bytes; i++)
@@ -202,11 +250,21 @@ void site_describe(struct buf *out)
 
 /* ---- The hooks of the workers and of the control thread. */
 
+/* The slot map names a restarted member as its group's primary until one is elected. Its disk may
+ * lack writes that the others have, so nobody may follow it yet. */
+static bool awaits_election(void)
+{
+    const struct worker *w = worker_self();
+    return w->map != NULL && w->map->nodes[w->map_me].group != SLOTMAP_NONE && flow_office() == 0;
+}
+
 static bool init(void)
 {
     role_site.refuses = site_refuses;
     role_site.open_soon = site_open_soon;
-    landmarks_open();
+    acl_is_job = is_job;
+    role_site.awaits_election = awaits_election;
+    role_site.mark_snapshot = notes_mark_snapshot;
     return true;
 }
 

@@ -7,6 +7,7 @@
 #include "cluster/topology/site_item.h"
 #include "cluster/topology/topology.h"
 #include "node/core/worker.h"
+#include "shard/resp/job.h"
 
 #define SITE_NAME_BYTES 48u
 #define ERR_SITE_CLOSED                                                                            \
@@ -15,9 +16,12 @@
 enum site_flag {
     SITE_STANDBY = 1 << 0,
     SITE_CLOSED = 1 << 1,
-    SITE_FOLLOWED = 1 << 2, /* A new primary keeps a PSYNC backlog for the standby's import. */
+    SITE_FOLLOWED = 1 << 2, /* Only 0.3.0 reads this. */
     SITE_MISNAMED = 1 << 3, /* Some dead letters have the names of the source's tag rules. */
+    SITE_PLACED = 1 << 4, /* The standby's place in its source's changes is stored with its keys. */
 };
+enum job_kind { JOB_BACKUP, JOB_STANDBY, JOB_KINDS };
+#define JOB_BYTES 2560u
 /* The site's record, as it is stored in the Raft log. Later versions may append fields. */
 struct site_record {
     uint64_t epoch, flags;
@@ -26,14 +30,22 @@ struct site_record {
     char
         peer[SITE_NAME_BYTES]; /* The source of a standby, or the other side of the last cutover. */
     uint8_t gaps[SLOT_COUNT / 8]; /* The slots of which a standby has no complete copy. */
+    /* The rest is stored only once a job has been declared. */
+    int64_t promoted_us;
+    char job_password[48];
+    char jobs[JOB_KINDS][JOB_BYTES]; /* Each is a declaration (shard/resp/job.h), or empty. */
 };
+#define SITE_PLAIN_BYTES offsetof(struct site_record, promoted_us)
 
 /* Reads the site's record from the topology. Returns its version, or 0 if there is none. */
 uint64_t site_read(const struct topology *t, struct site_record *out);
 /* Puts the site's record in this topology into effect. Call it on the thread of the Raft log. */
 void site_observe(const struct topology *t);
+void site_get(struct site_record *out);
 uint64_t site_flags(void);
 uint64_t site_epoch(void);
+/* Returns the Raft index at which a migration last ended, or UINT64_MAX while one is open. */
+uint64_t site_last_move(void);
 
 /* Returns the error for a request of this connection, or NULL. `c` is NULL for a script. */
 const char *site_refuses(const struct conn *c, bool writes);

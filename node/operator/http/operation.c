@@ -9,17 +9,11 @@
 
 #include <ctype.h>
 #include <stdio.h>
-#include <stdlib.h>
-#include <unistd.h>
 
-#include "node/cluster/member/bus.h"
 #include "node/core/node.h"
-#include "node/operator/config/tls.h"
-#include "node/operator/http/child.h"
+#include "node/operator/jobs/child.h"
 #include "shard/base/log.h"
 #include "shard/base/thread.h"
-#include "shard/rt/sock.h"
-#include "shard/rt/tls.h"
 
 enum { PLACE = 1, BACKUP = 2, NODE = 4, ASKS = 8, ONLY_READS = 16 };
 static const struct action {
@@ -73,13 +67,6 @@ static void backup_place(char *out, size_t cap)
     (void)snprintf(out, cap, "%s%s%s", as_given ? "" : node.dir, as_given ? "" : "/", url);
 }
 
-/* Returns where moonctl may unpack a backup. In a container, the data directory may be the only place to write. */
-static const char *work_place(void)
-{
-    const char *given = getenv("TMPDIR"), *usual = given != NULL && given[0] != 0 ? given : "/tmp";
-    return access(usual, W_OK | X_OK) == 0 ? usual : node.dir;
-}
-
 static bool is_backup_name(struct bytes name)
 {
     for (size_t i = 0; i < name.len; i++)
@@ -123,29 +110,6 @@ static bool add_restore_options(struct exchange *x, struct child *c)
 
 /* ---- How moonctl connects to the node. */
 
-#define FOUR(text) text text text text
-#define NODE_ID_PATTERN FOUR(FOUR("[0-9a-f][0-9a-f]") "[0-9a-f][0-9a-f]")
-
-/* Adds moonctl's TLS options. moonctl connects by IP address, which certificates seldom name. So it
- * verifies this node by its exact certificate, and other members as the cluster bus does: by their
- * CA, and by a node id or tls-cluster-name. If a client certificate is optional it presents none,
- * because the node's own may be valid only for servers. */
-static void add_tls(struct child *c, const struct tls_opts *t)
-{
-    bool has_own = t->client_cert[0] != 0 && t->client_key[0] != 0;
-    child_add(c, "--known-cert=%s", t->cert);
-    if (t->ca_file[0] != 0) child_add(c, "--cacert=%s", t->ca_file);
-    if (t->ca_dir[0] != 0) child_add(c, "--cacertdir=%s", t->ca_dir);
-    if (cluster_bus_speaks_tls())
-        child_add(c, "--name-pattern=" NODE_ID_PATTERN " %s", t->cluster_name);
-    else if (t->ca_file[0] != 0 || t->ca_dir[0] != 0)
-        child_add(c, "--name-pattern=*");
-    if (t->ask == TLS_ASK_OPTIONAL) return;
-    child_add(c, "--cert=%s", has_own ? t->client_cert : t->cert);
-    child_add(c, "--key=%s", has_own ? t->client_key : t->key);
-    child_set(c, "MOONCTL_KEY_PASS", bytes_of(has_own ? t->client_key_pass : t->key_pass));
-}
-
 /* Adds a member's address to moonctl's arguments. The address comes from CLUSTER NODES, so the
  * user's password goes to members only. An empty id means this node. */
 static bool add_member(struct exchange *x, struct child *c, struct bytes id)
@@ -173,19 +137,7 @@ static bool add_target(struct exchange *x, struct child *c, const struct action 
     if ((a->flags & NODE) && id.len == 0)
         return http__refuse(x, 400, "This action needs \"node\": the id of a member.");
     bool by_member = config.cluster_enabled || (a->flags & NODE);
-    config_lock();
-    const char *bound = config.bind[0] + (config.bind[0][0] == '-');
-    bool is_any = config.bind_count == 0 || bound[0] == '*' || sock_scope_of(bound) == SOCK_ANY ||
-                  strcmp(bound, "::*") == 0;
-    uint32_t port = config.port != 0 ? config.port : config.tls_port;
-    if (config.port == 0 && port != 0) add_tls(c, &tls_opts);
-    if (!by_member && port == 0) {
-        child_add(c, "--socket=%s", config.unixsocket);
-    } else if (!by_member) {
-        child_add(c, "--host=%s", !is_any ? bound : bound[0] == ':' ? "::1" : "127.0.0.1");
-        child_add(c, "--port=%u", port);
-    }
-    config_unlock();
+    child_add_own_node(c, !by_member);
     return !by_member || add_member(x, c, a->flags & NODE ? id : BYTES_LIT(""));
 }
 
@@ -218,7 +170,7 @@ static bool add_words(struct exchange *x, struct child *c, const struct action *
     for (size_t i = 0; i < COUNT_OF(a->words) && a->words[i] != NULL; i++)
         child_add(c, "%s", a->words[i]);
     if ((a->flags & (PLACE | BACKUP)) && !add_place(x, c, a->flags & BACKUP)) return false;
-    if (a->flags & BACKUP) child_set(c, "TMPDIR", bytes_of(work_place()));
+    if (a->flags & BACKUP) child_set(c, "TMPDIR", bytes_of(child_work_place()));
     if (a->flags & ONLY_READS) {
         child_add(c, "--output=json");
         return true;
@@ -258,7 +210,7 @@ void http__operation_show(struct exchange *x)
 
 static void *run_change(void *child)
 {
-    child_run(child, INT64_MAX);
+    (void)child_run(child, INT64_MAX);
     return NULL;
 }
 
@@ -312,7 +264,7 @@ void http__operation_begin(struct exchange *x)
     if (!add_words(x, c, a, is_plan)) {
         child_free(c);
     } else if (is_plan || (a->flags & ONLY_READS)) {
-        child_run(c, x->deadline_ms);
+        (void)child_run(c, x->deadline_ms);
         add_answer(x, c);
         child_free(c);
         http__respond_json(x);

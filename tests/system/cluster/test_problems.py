@@ -16,7 +16,7 @@ from moonlib.admin import Admin, start_with_admin
 from moonlib.certs import Certificates
 from moonlib.clocks import fixture_new_clock  # noqa: F401 (fixture)
 from moonlib.cluster import Cluster, Node, soon
-from moonlib.copies import Relay
+from moonlib.copies import Relay, meddle
 from moonlib.faulty import fixture_faulty, fixture_library  # noqa: F401 (fixtures)
 from moonlib.groups import in_sync
 from moonlib.offload import ALL_COLD
@@ -259,6 +259,22 @@ def test_certificates(tmp_path):
             Certificates(tmp_path, days=90).make("own", "DNS:own", days=90)
 
 
+def test_declared_jobs_that_fail(tmp_path):
+    (tmp_path / "backups").touch()
+    with start_with_admin(appendonly="yes") as source, start_with_admin(appendonly="yes") as site:
+        assert "Not a directory" in moonctl(source, "cluster", "set", "--backup", tmp_path / "backups/moon", "--prove-every", 0, code=10).stderr
+        with problem(source, "backup-job", "notice") as said:
+            assert "Not a directory" in said
+            (tmp_path / "backups").unlink()
+        moonctl(site, "cluster", "set", "--follow", f"redis://127.0.0.1:{source.port}")
+        with source.client() as c:
+            (user,) = set(c.call("ACL", "USERS")) - {b"default"}
+            c.pipeline([("ACL", "SETUSER", user, "off"), ("CLIENT", "KILL", "USER", user)])
+            with problem(site, "standby-job", "notice"):
+                until(lambda: "WRONGPASS" in moonctl(site, "health").stdout, pause=0.1)
+                c.call("ACL", "SETUSER", user, "on")
+
+
 def test_a_second_site_and_the_files_that_it_sets_aside():
     with start_with_admin(appendonly="yes") as source, start_with_admin(appendonly="yes") as site:
         site.client().call("SET", "own", 1)
@@ -271,13 +287,9 @@ def test_a_second_site_and_the_files_that_it_sets_aside():
             first = start_import()
             until(lambda: b"site_role:standby" in site.client().call("INFO", "replication") and not shown(site, "standby")[0], pause=0.1)
             first.kill()
-            fill(source, "k", 6000)
-            site.client().call("CONFIG", "SET", "maxmemory", "20mb")
-            second = start_import()
+            meddle(site, ("SITE", "GAPS", "ADD", b"\xff" * 2048))
             with problem(site, "standby", "warning") as said:
-                assert "keep `moonctl import follow` running" in said
-                second.kill()
-                site.client().call("CONFIG", "SET", "maxmemory", 0)
+                assert "cluster set --follow" in said
                 start_import()
             moonctl(site, "import", "cutover", "--yes")
         with problem(source, "site-closed", "notice"):

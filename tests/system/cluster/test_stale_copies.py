@@ -210,7 +210,7 @@ def test_the_tail_that_a_failover_drops_is_kept_although_the_clock_went_back():
 
 
 def test_moves_and_failovers_at_the_source_copy_nothing_again(tmp_path):
-    with start_cluster(primaries=2, replicas=1) as first, start_moon() as second, second.client() as there:
+    with start_cluster(primaries=2, replicas=1, appendonly="yes") as first, start_moon() as second, second.client() as there:
         groups = [in_sync(group) for group in groups_of(first)]
         fill(first.nodes, "k", 500)
         first.nodes[0].call("ACL", "SETUSER", "clerk", "on", ">pw", "~k*", "+get")

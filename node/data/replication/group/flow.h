@@ -99,14 +99,6 @@ bool flow_marks_copying(const struct journal_record *u);
  * are paused. */
 void flow_restate(struct worker *w, struct journal *checkpoint);
 
-/* Returns the ID of the stream that this primary produces, or 0. *offset_out is the end offset of
- * this worker's share of it. */
-uint64_t flow_own_position(const struct worker *w, uint64_t *offset_out);
-/* If set, this function is called with the workers paused when this node begins a replication
- * stream as primary. Its argument describes the node's data at that moment. */
-struct flow_changes;
-extern void (*flow_on_fork)(const struct flow_changes *at);
-
 /* If set, it is called in a pause whenever this node has taken new orders. */
 extern void (*flow_on_role)(bool is_primary);
 

@@ -122,15 +122,6 @@ static void reset_sources(void)
     }
 }
 
-void (*flow_on_fork)(const struct flow_changes *at);
-
-uint64_t flow_own_position(const struct worker *w, uint64_t *offset_out)
-{
-    assert(worker_is_held(w));
-    *offset_out = flows.leads ? flow_primary.sources[w->index].backlog.end : 0;
-    return flows.leads ? flows.stream : 0;
-}
-
 static void begin_stream(void)
 {
     assert(flows.orders.role == GROUP_PRIMARY);
@@ -138,7 +129,6 @@ static void begin_stream(void)
     flow__changes(&fork_point);
     memcpy(fork_slots, flows.slot_offset, sizeof fork_slots);
     fork_point.slot = fork_slots;
-    if (flow_on_fork != NULL) flow_on_fork(&fork_point);
     rng_secret(&begin.stream, sizeof begin.stream);
     begin.stream |= 1;
     for (uint32_t i = 0; i < node.shards; i++)

@@ -103,6 +103,5 @@ void backlog_restart(const char *id, uint64_t offset)
     memset(backlog.previous_id, '0', REPL_ID_LEN);
     backlog.previous_end = -1;
     backlog.db = 0;
-    backlog.has_landmarks = false;
     byte_window_reset(&backlog.ring, offset);
 }

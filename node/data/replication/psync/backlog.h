@@ -17,8 +17,6 @@ enum replica_state {
     REPLICA_ONLINE,
     REPLICA_DROPPED, /* The replica's worker will close the connection. */
 };
-/* The facts for comparing that `moonctl import` wants in the stream (node/data/site/compare.c). */
-enum replica_facts { REPLICA_NO_FACTS, REPLICA_SLOT_FACTS, REPLICA_KEY_FACTS };
 struct replica {
     struct replica *next;
     struct conn *conn; /* Only the replica's own worker may dereference this. */
@@ -28,9 +26,9 @@ struct replica {
     char host[ROLE_HOST_BYTES];
     uint32_t port;
     bool takes_eof, takes_psync2, is_moon, takes_words, rdb_only,
-        no_keys; /* Options set by REPLCONF. */
-    bool takes_landmarks;
-    enum replica_facts facts;
+        no_keys;        /* Options set by REPLCONF. */
+    bool is_standby;    /* Its snapshot names a note in the WAL (node/data/site/notes.h). */
+    bool is_old_import; /* It is moonctl 0.3.0 or older. */
     /* A bitmap of the slots that the replica wants in its snapshot, or NULL for all. */
     uint8_t *only_slots;
     bool old_sync; /* The replica used SYNC, so it never acknowledges. */
@@ -52,10 +50,7 @@ struct backlog {
     int64_t previous_end; /* -1 if there is no previous ID. */
     struct byte_window ring;
     bool relays; /* The stream comes from a primary, and this node adds nothing to it. */
-    /* `moonctl import` reads the stream, or is expected to, so it carries landmarks
-     * (landmarks.h). */
-    bool has_landmarks;
-    uint8_t db; /* The database selected at the end of the stream. */
+    uint8_t db;  /* The database selected at the end of the stream. */
     struct replica *replicas;
     int64_t used_ms; /* When the backlog was last in use, for repl-backlog-ttl. */
     uint64_t full_syncs, partial_syncs, partial_refusals;

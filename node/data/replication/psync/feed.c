@@ -11,10 +11,7 @@
 #include "shard/base/memory/headroom.h"
 #include "shard/db/reserved.h"
 #include "shard/exec/tap.h"
-#include "shard/journal/part_record.h"
 #include "shard/rdb/form.h"
-#include "shard/rdb/landmark.h"
-#include "shard/rdb/rules_step.h"
 #include "shard/types/value.h"
 
 #define MULTI BYTES_LIT("*1\r\n$5\r\nMULTI\r\n")
@@ -126,58 +123,15 @@ static bool is_restored(const struct journal_head *head, const struct bytes *arg
            (head->opcode != OP_XCFGSET || bytes_is(args[1], "NODE"));
 }
 
-/* Only `moonctl import` needs the records of transactions across nodes. */
-COLD static void add_part_landmark(const struct journal_head *head, const struct bytes *args,
-                                   uint32_t argc)
-{
-    struct bytes value = head->opcode == OP_SET && argc > 1 ? args[1] : BYTES_LIT("");
-    backlog_lock();
-    bool is_read = backlog.has_landmarks;
-    backlog_unlock();
-    if (!is_read || head->engine != 0 || args[0].len < PART_ID_BYTES ||
-        key_is_parcel(head->db, args[0]))
-        return;
-    struct buf *out = collect(mine.db);
-    buf_addf(out, "*2\r\n$4\r\nPING\r\n$%zu\r\n" LANDMARK_PART,
-             sizeof LANDMARK_PART - 1 + sizeof head->slot + PART_ID_BYTES + value.len);
-    buf_add(out, &head->slot, sizeof head->slot);
-    buf_add(out, args[0].data + args[0].len - PART_ID_BYTES, PART_ID_BYTES);
-    buf_add_bytes(out, value);
-    buf_addf(out, "\r\n");
-}
-
-/* A moonctl of 0.2.0 knows no such landmark, and would lose the keys that move. SWAPDB makes it copy
- * everything again, and changes nothing for any other reader. */
-COLD static void add_rules_landmark(struct bytes step)
-{
-    struct rules_view s;
-    backlog_lock();
-    bool is_read = backlog.has_landmarks;
-    backlog_unlock();
-    if (!is_read || !rules_view_of(step, &s)) return;
-    struct buf *out = collect(mine.db);
-    if (s.head.stage == RULES_LEAVING)
-        buf_addf(out, "*3\r\n$6\r\nSWAPDB\r\n$1\r\n0\r\n$1\r\n0\r\n");
-    buf_addf(out, "*2\r\n$4\r\nPING\r\n$%zu\r\n" LANDMARK_RULES,
-             sizeof LANDMARK_RULES - 1 + step.len);
-    buf_add_bytes(out, step);
-    buf_addf(out, "\r\n");
-}
-
 static void on_record(struct shard_tap *t, const struct journal_head *head, bool joined,
                       const struct bytes *args, uint32_t argc)
 {
     assert_slow(dispatch_feed != NULL && worker_is_held(node.workers[t - taps]));
     (void)joined;
     if (is_muted() || is_restored(head, args)) return;
-    if (unlikely(head->engine == ENGINE_ID(rules))) {
-        if (t == taps && argc == 1) add_rules_landmark(args[0]);
+    if (unlikely(head->engine == ENGINE_ID(rules)) ||
+        (argc > 0 && key_is_reserved(head->db, args[0])))
         return;
-    }
-    if (argc > 0 && key_is_reserved(head->db, args[0])) {
-        add_part_landmark(head, args, argc);
-        return;
-    }
     size_t bytes = 0;
     for (uint32_t i = 0; i < argc; i++)
         bytes += args[i].len + ARGUMENT_BYTES;

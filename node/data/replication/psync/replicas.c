@@ -95,15 +95,6 @@ static void take_ack(const struct call *c, struct replica *r)
     role_acknowledged();
 }
 
-static void take_facts(struct bytes kind, struct replica *r)
-{
-    backlog_lock();
-    r->facts = bytes_is(kind, "slots")  ? REPLICA_SLOT_FACTS
-               : bytes_is(kind, "keys") ? REPLICA_KEY_FACTS
-                                        : REPLICA_NO_FACTS;
-    backlog_unlock();
-}
-
 /* Applies one REPLCONF option. Returns false after replying with an error. */
 static bool take_option(struct call *c, struct replica *r, struct bytes name, struct bytes value)
 {
@@ -119,7 +110,8 @@ static bool take_option(struct call *c, struct replica *r, struct bytes name, st
         r->takes_psync2 |= bytes_is(value, "psync2");
         r->is_moon |= bytes_is(value, "moon");
         r->takes_words |= bytes_is(value, "moon-words");
-        r->takes_landmarks |= bytes_is(value, "moon-landmarks");
+        r->is_standby |= bytes_is(value, "moon-standby");
+        r->is_old_import |= bytes_is(value, "moon-landmarks");
     } else if (bytes_is(name, "moon-slots") && value.len == SLOT_COUNT / 8) {
         if (r->only_slots == NULL) r->only_slots = mem_alloc(MEM_CONN, value.len);
         memcpy(r->only_slots, value.data, value.len);
@@ -148,8 +140,6 @@ void replicas_run_replconf(struct call *c)
     }
     if (replicas_has(conn)) {
         if (c->argc > 1 && bytes_is(c->argv[1], "ack")) take_ack(c, replica_of(conn));
-        if (c->argc > 1 && bytes_is(c->argv[1], "moon-facts"))
-            take_facts(c->argv[2], replica_of(conn));
         return;
     }
     for (uint32_t i = 1; i < c->argc; i += 2)
@@ -175,6 +165,10 @@ static const char *refusal(struct call *c, int64_t *next_out)
     struct role_primary primary;
     if (call_conn(c)->in_exec) return "ERR Command not allowed inside a transaction";
     if (c->argc > 1 && !num_parse_i64(c->argv[2], next_out)) return ERR_NOT_INT;
+    /* That would wait for marks in the stream that say which slots it may write. */
+    if (config.cluster_enabled && make_replica(call_conn(c))->is_old_import &&
+        !make_replica(call_conn(c))->rdb_only)
+        return "ERR this moonctl is too old to follow this cluster: use that of the same release";
     if (failover_runs()) return "NOMASTERLINK Can't SYNC while failing over";
     if (c->argc > 3 && bytes_is(c->argv[3], "failover")) return failover_accept(c->argv[1]);
     if (!role_is_replica())
@@ -234,7 +228,6 @@ void replicas_run_sync(struct call *c)
     log_notice("replication", "replica %s{host}:%u{port}: %s{kind}", r->host, r->port,
                partial ? "partial resync" : "full sync");
     if (!partial) replication_wake(1, WAKE_CONTROL);
-    if (partial && r->takes_landmarks) replication_wake(UINT64_MAX, WAKE_POSITIONS);
     role_count_replicas();
     role_acknowledged();
 }

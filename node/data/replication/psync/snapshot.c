@@ -113,7 +113,7 @@ static bool on_begin(struct buf *about, struct snap_dump *formats)
 {
     assert(workers_are_paused());
     char db[NUM_I64_TEXT_MAX];
-    bool followed = false, with_landmarks = false, with_words = true;
+    bool followed = false, for_standby = false, with_words = true;
     dispatch_flush_feed();
     backlog_lock();
     assert(snapshot.runs && snapshot.ring.end == 0 && first_in(REPLICA_COPIES) == NULL);
@@ -132,19 +132,18 @@ static bool on_begin(struct buf *about, struct snap_dump *formats)
         r->heard_ms = replication_now_ms();
         followed |= !r->rdb_only;
         with_words &= r->takes_words;
-        with_landmarks |= r->takes_landmarks;
+        for_standby |= r->is_standby;
     }
     rdb_save_about(about, "repl-stream-db", bytes_view(db, num_format_u64(db, backlog.db)));
-    if (with_landmarks) role_site.describe_snapshot(about);
     backlog_unlock();
-    if (with_landmarks) replication_wake(UINT64_MAX, WAKE_POSITIONS);
+    if (for_standby) role_site.mark_snapshot(about);
     if (followed) feed_switch(true);
     snapshot.rdb = formats[0].out;
     for (uint32_t i = 0; i < node.shards; i++) {
         formats[i].out.wants = wants;
         formats[i].out.piece = save_piece;
         /* A second site must equal its source, which deletes those keys later. */
-        formats[i].out.keeps_expired = with_landmarks && (followed || snapshot.form == FORM_SLOTS);
+        formats[i].out.keeps_expired = for_standby;
     }
     return with_words;
 }

@@ -77,7 +77,7 @@ def test_a_site_that_differs_says_where_and_is_repaired(tmp_path, primaries):
             other = more.start_node()
             assert named == {other.call("CLUSTER", "KEYSLOT", words[2 if words[0] == "XGROUP" else 1]) for words in planted}
             assert "differs from its source" in run.said()
-            assert any(b"wrong" in Path(path).read_bytes() for path in glob.glob(f"{site.folder}/aside/*-differs/log/log-*"))
+            assert any(b"wrong" in Path(path).read_bytes() for path in glob.glob(f"{site.folder}/aside/*/log/log-*"))
             said = done("health", "-p", site.port, "--wait", "60s")
             assert "last compared" in said and f"differed from its source in {len(planted)} slots" in said
 

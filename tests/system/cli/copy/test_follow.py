@@ -242,8 +242,11 @@ def test_the_target_is_safe_from_a_silent_and_from_a_restarted_import(tmp_path):
         with follow(tmp_path, source, target) as run:
             await_following(run, target)
             run.process.send_signal(signal.SIGSTOP)
-            assert "may still write" in ctl("import", "cutover", "--force", "-p", target.port, "--timeout", 1)[2]
-        soon(lambda: ctl("import", "cutover", "--force", "-p", target.port, "--timeout", 1)[0] == 0)
+            assert "cutover --force" in ctl("import", "status", "-p", target.port, "--timeout", 1)[2]
+            done("import", "cutover", "--force", "-p", target.port)
+            call(source, "SET", "late", 1)
+            run.process.send_signal(signal.SIGCONT)
+            assert run.process.wait(60) == 0 and c.call("EXISTS", "late") == 0
         c.call("SET", "order", 1)
         assert "--replace-live" in ctl("import", f"redis://127.0.0.1:{source.port}", "-p", target.port, "--replace", "--yes")[2]
         assert c.call("GET", "order") == b"1"

@@ -139,7 +139,7 @@ def test_a_second_site_waits_for_a_node_that_is_still_joining(tmp_path):
         joining.kill()
         stranger = source.start_node(port=joining.port)
         with follow(tmp_path, first, site) as run:
-            soon(lambda: "no longer has the data" in run.said())
+            await_poll(run, site)
             stranger.kill()
             joining.start()
             serving([joining])

@@ -16,7 +16,6 @@ from moonlib.across import PROXY, is_idle
 from moonlib.clocks import HOUR, fixture_new_clock  # noqa: F401 (a fixture)
 from moonlib.cluster import SLOTS, Cluster, soon, start_cluster
 from moonlib.copies import Running, ctl, done, now
-from moonlib.resp import encode
 from moonlib.server import ROOT, moon_binary, moonctl_binary, start_moon
 from moonlib.setups import FULL
 from moonlib.together import let_pass, until
@@ -265,12 +264,11 @@ def test_the_sink_of_the_manual_flushes_only_the_flushed_database(skewed):
 
 
 @contextlib.contextmanager
-def two_sites(tmp_path, before_copy=lambda source: None):
-    with start_cluster(primaries=3, shards=2, args=PROXY) as source, start_moon() as site:
+def two_sites(tmp_path):
+    with start_cluster(primaries=3, shards=2, appendonly="yes", args=PROXY) as source, start_moon() as site:
         source.front = source.add()
         source.settle()
         source.wait_ok()
-        before_copy(source)
         with Running(tmp_path / "import.log", "import", "follow", f"redis://127.0.0.1:{source.front.port}", "-p", site.port) as follower:
             until(lambda: "changes follow" in follower.said(), seconds=30)
             source.follower = follower
@@ -278,14 +276,14 @@ def two_sites(tmp_path, before_copy=lambda source: None):
 
 
 def force_cutover(source, site):
-    for node in source.nodes:
+    for node in source.alive():
         node.kill()
     code, out, err = ctl("import", "cutover", "--force", "-p", site.port)
     assert code == 0 and "WARNING" not in out, out + err
 
 
 @pytest.mark.parametrize("step", [pytest.param("DECIDE", marks=pytest.mark.full), "APPLY"])
-def test_a_forced_cutover_finishes_what_was_decided(tmp_path, step):
+def test_a_forced_cutover_leaves_out_a_commit_that_has_arrived_in_part(tmp_path, step):
     with two_sites(tmp_path) as (source, site), site.client() as client:
         set_all(source, 5)
         hold_at(step, source.front, source.primaries)
@@ -293,7 +291,7 @@ def test_a_forced_cutover_finishes_what_was_decided(tmp_path, step):
             node.call("SET", f"{{{key}}}:after", 1)
         until(lambda: client.call("DBSIZE") == 6)
         force_cutover(source, site)
-        assert count_of(client) == (6 if step == "APPLY" else 5)
+        assert count_of(client) == 5
 
 
 @contextlib.contextmanager
@@ -308,7 +306,7 @@ def silenced(nodes):
 
 
 @pytest.mark.full
-def test_a_forced_cutover_finishes_what_was_decided_at_a_silent_source(tmp_path):
+def test_a_forced_cutover_passes_at_a_silent_source(tmp_path):
     with two_sites(tmp_path) as (source, site), site.client() as client:
         halve_a_commit(source)
         for node, key in zip(source.primaries, KEYS, strict=True):
@@ -316,7 +314,7 @@ def test_a_forced_cutover_finishes_what_was_decided_at_a_silent_source(tmp_path)
         until(lambda: client.call("DBSIZE") == 6)
         with silenced(source.nodes):
             assert "WARNING" not in done("import", "cutover", "--force", "-p", site.port)
-        assert count_of(client) == 6
+        assert count_of(client) == 5
 
 
 @pytest.mark.full
@@ -358,84 +356,29 @@ def halve_a_commit(source):
     source.held = hold_at("APPLY", source.front, source.primaries)
 
 
-def test_a_forced_cutover_warns_of_a_commit_that_the_copy_has_halved(tmp_path):
-    with two_sites(tmp_path, halve_a_commit) as (_, site), site.client() as client:
-        assert "WARNING: transactions across nodes may be in part" in done("import", "cutover", "--force", "-p", site.port)
-        assert sorted(client.call("MGET", *KEYS)) == [b"5", b"5", b"6"]
-
-
-@pytest.mark.full
-def test_a_cutover_waits_for_a_commit_that_the_copy_has_halved(tmp_path):
-    with two_sites(tmp_path, halve_a_commit) as (source, site), site.client() as client:
+def test_a_cutover_waits_for_a_commit_that_has_arrived_in_part(tmp_path):
+    with two_sites(tmp_path) as (source, site), site.client() as client:
+        halve_a_commit(source)
         code, _, err = ctl("import", "cutover", "-p", site.port)
-        assert code == 5 and "unfinished since keys were copied" in err, err
+        assert code == 5 and "has not caught up" in err, err
         hold_recoveries(source.nodes, "NONE")
         soon(lambda: is_idle(source.nodes))
         assert "WARNING" not in done("import", "cutover", "-p", site.port)
         assert count_of(client) == 6
 
 
-@pytest.mark.full
-def test_a_cutover_does_not_repeat_the_part_of_a_group_that_has_left(tmp_path):
-    """The import has seen the part prepared. It misses the rest of that group's stream, and copies the slots from their next owner."""
+def test_a_site_that_loses_one_group_first_has_whole_transactions(tmp_path):
     with two_sites(tmp_path) as (source, site), site.client() as client:
-        halve_a_commit(source)
-        for node, key in zip(source.primaries, KEYS, strict=True):
-            node.call("SET", f"{{{key}}}:after", 1)
-        until(lambda: client.call("DBSIZE") == 6)
-        leaver = source.primaries[client.call("MGET", *KEYS).index(b"5")]
-        source.follower.process.send_signal(signal.SIGSTOP)
-        leaver.call("CLIENT", "KILL", "TYPE", "replica")
-        hold_recoveries(source.nodes, "NONE")
-        soon(lambda: is_idle(source.nodes))
-        set_all(source, 7)
-        done("node", "remove", leaver.id, "--yes", "-p", source.front.port)
-        leaver.kill()
-        source.follower.process.send_signal(signal.SIGCONT)
-        soon(lambda: client.call("MGET", *KEYS) == [b"7"] * 3 and ctl("import", "status", "-p", site.port)[0] == 0)
-        said = done("import", "cutover", "-p", site.port)
-        assert client.call("MGET", *KEYS) == [b"7"] * 3 and "WARNING" not in said, said
-
-
-@pytest.mark.full
-def test_a_forced_cutover_warns_of_a_slot_that_moves_key_by_key(tmp_path):
-    with two_sites(tmp_path) as (source, site):
-        giver, taker, _ = source.primaries
-        taker.call("CLUSTER", "SETSLOT", 7, "IMPORTING", giver.id)
-        giver.call("CLUSTER", "SETSLOT", 7, "MIGRATING", taker.id)
-        until(lambda: "0-6,8-" in ctl("import", "status", "-p", site.port)[1])
-        assert "WARNING: the slots 7-7 were moving" in done("import", "cutover", "--force", "-p", site.port)
-
-
-@pytest.mark.full
-def test_a_swap_reaches_the_site_and_a_flush_is_finished(tmp_path):
-    with two_sites(tmp_path) as (source, site), site.client() as client, source.front.client() as flusher:
-        set_all(source, 5)
-        source.front.call("SWAPDB", 0, 1)
-        source.front.call("SET", "kept", 1)
-        client.call("SELECT", 1)
-        until(lambda: client.call("DBSIZE") == 3 and b"db0:keys=1," in client.call("INFO", "keyspace") and ctl("import", "status", "-p", site.port)[0] == 0)
-        done("import", "status", "-p", site.port)  # Between two requests the import learns that no part is left from before the copy.
-        source.front.call("DEBUG", "HOLD-COMMITS", "APPLY")
-        flusher.call("SELECT", 1)
-        flusher.send(encode(["FLUSHDB"]))
-        until(lambda: client.call("DBSIZE") == 2)
-        until(lambda: [line.split()[-2] for line in ctl("import", "status", "-p", site.port, "-o", "tsv")[1].splitlines()[-3:]] == ["0"] * 3)
-        force_cutover(source, site)
-        assert client.call("DBSIZE") == 0 and b"db0:keys=1," in client.call("INFO", "keyspace")
-
-
-@pytest.mark.parametrize("victim", [pytest.param(i, marks=[] if i == 0 else [pytest.mark.full]) for i in range(3)])
-def test_a_site_whose_streams_end_apart_has_whole_transactions(tmp_path, victim):
-    """One follower loses its link, and the source's other streams go on before the whole source is lost."""
-    with two_sites(tmp_path) as (source, site), site.client() as client, source.primaries[victim].client() as admin:
         bank = Bank(source.front)
 
-        def cut_one_stream():
-            until(lambda: client.call("LLEN", "log") > 100 and b"site_lag_known:1" in client.call("SITE", "INFO"))
-            admin.pipeline([("CONFIG", "SET", "maxclients", 1), ("CLIENT", "KILL", "TYPE", "replica")])
+        def lose_one_group():
+            until(lambda: client.call("LLEN", "log") > 100)
+            source.follower.process.kill()
             bank.goes_on()
 
-        bank.run(cut_one_stream)
+        bank.run(lose_one_group)
+        source.primaries[1].kill()
+        with Running(tmp_path / "again.log", "import", "follow", f"redis://127.0.0.1:{source.front.port}", "-p", site.port):
+            let_pass(2, "the parts of the other groups arrive")
         force_cutover(source, site)
         assert bank.check(client)

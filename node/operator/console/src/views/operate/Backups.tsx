@@ -103,6 +103,12 @@ const COLUMNS: Column<Backup>[] = [
   ],
 ];
 
+const JOBS = [
+  ["backup_job", "Continuous backups to"],
+  ["standby_job", "Standby of"],
+] as const;
+const JOB_STATES: Record<string, string> = { elsewhere: "run by the Raft leader", dormant: "declared, but not due in this site's role" };
+
 export default function Backups() {
   const query = useQuery(listBackups);
   const { info } = useStore(live);
@@ -136,6 +142,16 @@ export default function Backups() {
           </span>
         </div>
       )}
+      {JOBS.filter(([job]) => (info[job] ?? "none") !== "none").map(([job, label]) => (
+        <div className="note" key={job}>
+          <span>
+            <b>
+              {label} {info[`${job}_url`]}:
+            </b>{" "}
+            {JOB_STATES[info[job] ?? ""] ?? info[job]}. {info[`${job}_error`]}
+          </span>
+        </div>
+      ))}
       {query.data && <OperationCard onEnd={query.reload} />}
       <Card title="Kept backups" hint={place && `in ${place}`}>
         <Loaded query={query}>
@@ -146,7 +162,7 @@ export default function Backups() {
       </Card>
       <p>
         A folder lies on the machine of the node that serves this console. The setting admin-backup-url names another disk or an S3 bucket.
-        For a schedule, use moonctl backup run.
+        For a schedule, use moonctl cluster set --backup.
       </p>
     </Page>
   );
