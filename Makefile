@@ -200,7 +200,8 @@ help:
 HOT := $(patsubst %,shard/%/%,base db ds exec journal resp rt types) \
     $(patsubst %,shard/cmd/%.c,string string_set hash list set zset keys) \
     $(patsubst %,node/%/%,requests/dispatch data/replication/group) $(patsubst %,node/core/%,conn% worker.c module.c commands.c) \
-    $(patsubst %,node/cluster/proxy/%.c,route job upstream peer) $(patsubst %,node/cluster/ways/%.c,admit request way peer) node/cluster/mux/link.c node/cluster/mux/carried.c \
+    $(patsubst %,node/cluster/proxy/%.c,client route job upstream peer written) $(patsubst %,node/cluster/ways/%.c,admit request way peer) \
+    $(patsubst %,node/cluster/across/%.c,pipeline serve store wire) cluster/commit/part.c node/cluster/mux/link.c node/cluster/mux/carried.c \
     node/cluster/member/cluster.c cluster/topology/route.c
 # The cold tier is the code that operators and the control plane run. Everything else is warm.
 COLD := cli/% cluster/% raftlog/% tests/proc/% $(patsubst %,node/%/%,operator data/backup cluster/catalog cluster/sentinel)

@@ -45,10 +45,10 @@ static struct proxy_job *end_of_batch(const struct proxy_client *p)
     for (uint32_t count = 0; j != NULL && count < JOBS_MAX; j = j->next, count++) {
         const struct fragment *f = j->fragments;
         if (!(j->flags & JOB_BATCHES) || j->map != m || f->state != FRAGMENT_UNSENT ||
-            j->bytes >= WINDOW_BYTES || f->reply.len > 0 || m->group_of[f->slot] == SLOTMAP_NONE)
+            j->bytes >= WINDOW_BYTES || f->reply.len > 0 || f->group == SLOTMAP_NONE)
             break;
-        turns += m->group_of[f->slot] != last;
-        last = m->group_of[f->slot];
+        turns += f->group != last;
+        last = f->group;
     }
     return turns >= TURNS_MIN ? j : p->jobs;
 }
@@ -56,9 +56,8 @@ static struct proxy_job *end_of_batch(const struct proxy_client *p)
 /* Returns the fragment of a batch's claim or peek that is for the job's key, or the end of its fragments. */
 static struct fragment *fragment_for(const struct proxy_job *of, const struct proxy_job *j)
 {
-    const uint16_t *group_of = of->map->group_of;
     struct fragment *f = of->fragments;
-    while (f < of->fragments + of->count && group_of[f->slot] != group_of[j->fragments->slot])
+    while (f < of->fragments + of->count && f->group != j->fragments->group)
         f++;
     return f;
 }
@@ -90,7 +89,8 @@ static void on_late(struct timer *t)
 static struct proxy_job *parts_of(struct proxy_client *p, const struct proxy_job *end,
                                   struct commit_id id, uint8_t flags)
 {
-    struct proxy_job *parts = job__new(p->conn, JOB_ONCE, NULL);
+    /* It is never queued. As a pipelined job it shares its writes to the link with other clients'. */
+    struct proxy_job *parts = job__new(p->conn, JOB_ONCE | JOB_PIPELINED, NULL);
     parts->flags &= ~(uint32_t)JOB_WRITES;
     for (const struct proxy_job *j = p->jobs; j != end; j = j->next)
         if (j->is_peeked == ((flags & HEAD_PEEKS) != 0)) add_item(parts, j, &p->worker->args);
@@ -380,19 +380,23 @@ bool pipeline__may_claim(struct conn *c, struct bytes items)
     return bytes <= MUX_CREDIT_BYTES / 2 && !pause_on();
 }
 
-/* Each key has a second claim under this hash. So a request needs only its key's shard to learn that
- * the part still exists. */
-static uint64_t proof_of(struct commit_id id, uint64_t hash)
+/* The part has a claim under this hash on each shard of its keys. So a request needs only its key's shard to
+ * learn that the part still exists. */
+static uint64_t proof_of(struct commit_id id)
 {
-    return hash + id.origin + id.serial;
+    return id.origin + id.serial;
 }
 
 void pipeline__open(struct conn *c, struct part *p)
 {
-    for (size_t i = COUNT_IN(struct commit_claim, &p->commit.claims); i-- > 0;) {
+    uint64_t proven = 0;
+    for (size_t i = COUNT_IN(struct commit_claim, &p->commit.claims);
+         i-- > 0 && proven != p->claimed;) {
         struct commit_claim claim = ((const struct commit_claim *)(void *)p->commit.claims.data)[i];
-        claim.hash = proof_of(p->commit.id, claim.hash);
-        commit_claim(&store__of(p->commit.slot)->table, &p->commit, claim);
+        uint64_t shard = shard_bit(store__shard(claim.slot)->index);
+        claim.hash = proof_of(p->commit.id);
+        if (!(proven & shard)) commit_claim(&store__of(p->commit.slot)->table, &p->commit, claim);
+        proven |= shard;
     }
     across__conn(c)->batch = p;
     across__conn(c)->batch_id = p->commit.id;
@@ -410,7 +414,8 @@ static void run_claimed(struct step *step, struct worker *w, struct reply *reply
     const struct claimed_call *call = (struct claimed_call *)step;
     struct across_conn *own = across__conn(call->conn);
     const struct shard *s = store__shard(call->rq->key.slot);
-    if (!key_locks_has(&s->locks, proof_of(own->batch_id, call->rq->key.hash))) {
+    if (!key_locks_has(&s->locks, proof_of(own->batch_id)) ||
+        !key_locks_has(&own->batch->own, call->rq->key.hash)) {
         own->batch = NULL;
         proxy__of(call->conn)->peer.fenced = true;
         reply_error(reply, RESEND_ERROR);

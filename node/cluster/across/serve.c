@@ -723,10 +723,8 @@ static bool each_awaited_key(struct step *s, bool (*each)(void *ctx, const struc
     return true;
 }
 
-static void add_key(struct message *m, uint8_t db, struct bytes name,
-                    const struct key_locks *guests)
+static void add_key(struct message *m, struct db_key key, const struct key_locks *guests)
 {
-    struct db_key key = db_key(db, name);
     m->step.shards |= shard_bit_of(key.slot);
     if (!key_locks_has(guests, key.hash)) buf_add(&m->keys, &key, sizeof key);
 }
@@ -765,12 +763,15 @@ static bool survey_item(struct message *m, const struct item *item, struct key_l
         if (d != NULL && draft_each_key(d, add_drafted_key, m)) m->step.shards |= d->shards;
     } else if (item->kind != ITEM_CALL) {
         for (uint32_t i = 0; i < (item->kind == ITEM_CLAIM ? item->argc : 1); i++)
-            add_key(m, item->db, item->argv[i], guests);
+            add_key(m, db_key(item->db, item->argv[i]), guests);
     } else if (request_of(m, wire__command(item->argv, item->argc), item, &rq)) {
         uint32_t *at, count = route__keys(&m->conn->worker->args, &rq, &at);
         if (count > 0) (void)buf_room(&m->keys, count * sizeof(struct db_key));
         for (uint32_t i = 0; i < count; i++)
-            add_key(m, item->db, rq.argv[at[i]], guests);
+            add_key(m,
+                    at[i] == (uint32_t)rq.spec->keys.first ? rq.key
+                                                           : db_key(item->db, rq.argv[at[i]]),
+                    guests);
         return count > 0 || (m->layout != 0 && route__covers_all_keys(rq.spec));
     }
     return true;

@@ -116,6 +116,8 @@ struct fragment *job__add(struct proxy_job *j, struct whereabouts keys)
     struct fragment *f = &j->fragments[j->count++];
     *f = (struct fragment){.job = j,
                            .slot = keys.slot,
+                           .group =
+                               keys.slot != NO_SLOT ? j->map->group_of[keys.slot] : SLOTMAP_NONE,
                            .several = keys.several,
                            .request = f->request,
                            .reply = f->reply};

@@ -71,9 +71,10 @@ struct fragment {
     struct proxy_job *job;
     struct fragment *next_sent; /* The next fragment in flight on the same channel. */
     enum { FRAGMENT_UNSENT, FRAGMENT_SENT, FRAGMENT_DONE } state;
-    uint16_t slot;  /* The fragment goes to this slot's primary, or to `node` if it is NO_SLOT. */
-    uint16_t group; /* The group of `node` in the job's map. */
-    bool several;   /* The fragment also has keys in other slots of the same group. */
+    uint16_t slot; /* The fragment goes to this slot's primary, or to `node` if it is NO_SLOT. */
+    uint16_t
+        group;    /* In the job's map: the group of its slot, and once it is sent that of `node`. */
+    bool several; /* The fragment also has keys in other slots of the same group. */
     struct topo_id node; /* The node that the fragment was last sent to. */
     /* The fragment is not retried or waited for long, and its failure does not fail the request. */
     bool is_optional;

@@ -15,7 +15,7 @@ from moonlib.bucket import Bucket
 from moonlib.cluster import SLOTS, Cluster, soon, start_cluster
 from moonlib.copies import OPTIONS, Anywhere, call, ctl, done, move_slots, now
 from moonlib.groups import groups_of, hand_over, in_sync, serving, set_mode
-from moonlib.released import LEVEL_3, released_binary
+from moonlib.released import LEVEL_3, PREVIOUS, released_binary
 from moonlib.server import ROOT, start_moon
 from moonlib.together import let_pass
 from system.cli.backup.test_archive import running, value_at
@@ -454,7 +454,7 @@ def test_a_key_that_moves_to_a_group_whose_base_is_copied_is_restored(release, t
 @pytest.mark.parametrize("replicas", [0, 1])
 def test_the_archive_goes_on_through_an_upgrade(replicas, tmp_path):
     url, moments = tmp_path / "b", []
-    with start_cluster(1, replicas, binary=released_binary(LEVEL_3), **PATIENT) as cluster, start_moon() as target:
+    with start_cluster(1, replicas, binary=released_binary(PREVIOUS), **PATIENT) as cluster, start_moon() as target:
         with running(tmp_path, cluster.nodes[0]) as run:
             await_rounds(url)
             for node in reversed(in_sync(cluster.nodes)):

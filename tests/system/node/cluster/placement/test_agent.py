@@ -228,8 +228,9 @@ def test_the_agent_is_off_in_an_upgraded_cluster_until_the_operator_says_so():
     with start_cluster(primaries=3, binary=released_binary(LEVEL_3), places_keys=True, appendonly="yes", args=DEBUG) as old:
         for node in old.nodes:
             node.stop()
+        for node in old.nodes:
             node.start(binary=None)
-            old.wait_ok()
+        old.wait_ok()
         front = old.nodes[0]
         soon(lambda: not front.error("CLUSTER", "UPGRADE", "FINISH"))
         old.add(binary=None)
