@@ -122,6 +122,7 @@ struct part {
     int64_t time_ms; /* The time of its writes in history, or 0 for the time of the node. */
     uint64_t layout; /* If not 0, the part is valid only while the slots have these owners. */
     uint32_t scope;  /* The key_locks_scope() of its client's workspace. A rebuilt part has 0. */
+    uint32_t origin; /* The mux_origin_of() its coordinator's node, or 0 if it was rebuilt. */
     uint32_t gaps_asked; /* claims.gaps_asked when it began. */
     bool lingers;        /* The sweep timer has seen it with its claims released. */
     bool peeks;
@@ -233,6 +234,9 @@ void order__init(void);
 /* Returns the first of the keys for which somebody has waited longer than c, or NULL. */
 const struct db_key *order__first_awaited(struct conn *c, const struct buf *keys);
 bool order__postpones(struct conn *c, const struct buf *keys); /* Makes c wait for such a key. */
+/* A part of that node has lapsed. Its other claims that wait now would each keep their key as long. */
+void order__note_silence(uint32_t origin);
+bool order__is_forsaken(struct conn *c); /* Returns true for such a claim of a peer. */
 void order__leave(struct across_conn *own);
 void order__tidy(struct worker *w); /* Call it at the end of each iteration. */
 

@@ -18,7 +18,8 @@ struct contender {
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER; /* It guards the buckets. */
 static struct contender *buckets[256];
 static _Atomic uint32_t waiters;
-static _Atomic uint64_t tickets;
+static _Atomic uint64_t tickets, silent_ticket; /* The last one, now and at the last lapse. */
+static _Atomic uint32_t silent_origin;
 static _Thread_local struct contender *nearby;
 
 /* ---- Requests that wait for a key */
@@ -83,6 +84,18 @@ bool order__postpones(struct conn *c, const struct buf *keys)
     claims_postpone(c, unlocks);
     note_wait(c, key->hash);
     return true;
+}
+
+void order__note_silence(uint32_t origin)
+{
+    silent_origin = origin;
+    silent_ticket = tickets;
+}
+
+bool order__is_forsaken(struct conn *c)
+{
+    const struct contender *w = across__conn(c)->waiter;
+    return w != NULL && w->ticket <= silent_ticket && mux_origin_of(c) == silent_origin;
 }
 
 void order__leave(struct across_conn *own)

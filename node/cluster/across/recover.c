@@ -111,10 +111,21 @@ static bool is_any_due(struct store_shard *s, uint64_t now_ms)
     return false;
 }
 
+/* A part that is due long before its time has lapsed, because others wait for its keys. */
+static void note_silence(struct store_shard *s, uint64_t now_ms)
+{
+    EACH_PART_OF(p, s)
+    {
+        if (p->due_ms > now_ms + COMMIT_RECOVERY_PAUSE_MS && commit_is_due(&s->table, p, now_ms))
+            order__note_silence(container_of(p, struct part, commit)->origin);
+    }
+}
+
 static void sweep(struct worker *w)
 {
     if (node.stopping || node_loading() || node_is_busy() || w->map == NULL || !barrier_begin(w))
         return;
+    EACH_STORE(s) note_silence(s, reactor_mono_ms(&w->shard.reactor));
     EACH_STORE(s) commit_sweep(&s->table, reactor_mono_ms(&w->shard.reactor), recover, w);
     barrier_end();
 }

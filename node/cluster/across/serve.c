@@ -439,7 +439,7 @@ static enum status admit_part(const struct message *m, const struct worker *w)
         return STATUS_NO;
     } else if (!migration_is_stable(w, m->head.slot)) {
         return STATUS_LATER;
-    } else if (must_leave_gap(m, w)) {
+    } else if (must_leave_gap(m, w) || order__is_forsaken(m->conn)) {
         return STATUS_BUSY;
     }
     return meet_rival(m) == NULL ? STATUS_YES : STATUS_BUSY;
@@ -539,7 +539,10 @@ static void run_items(struct message *m, struct worker *w)
         refuse_with(m, "ERR A transaction across nodes needs `databases` below 256 on all nodes");
         return;
     }
-    if (m->part == NULL) m->part = store__open(w, &m->head, workspace_scope(m->conn));
+    if (m->part == NULL) {
+        m->part = store__open(w, &m->head, workspace_scope(m->conn));
+        m->part->origin = mux_origin_of(m->conn);
+    }
     m->draft = &m->part->draft;
     m->part->commit.due_ms = reactor_mono_ms(&w->shard.reactor) + COMMIT_SILENCE_MS;
     m->part->commit.grace_ms = m->head.time;

@@ -170,6 +170,13 @@ void carried__hear(struct conn *c, struct bytes data)
     give_credit(c->io, &c->stream);
 }
 
+uint32_t mux_origin_of(const struct conn *c)
+{
+    assert(c->io->ops == &carried__ops);
+    const struct topo_id id = container_of(c->io, struct mux_link, io)->node;
+    return (uint32_t)hash_bytes(bytes_view(&id, sizeof id));
+}
+
 static void open_channel(struct mux_link *l, uint32_t channel, uint32_t credit)
 {
     if (l->worker->stage != WORKER_RUNS) {

@@ -61,4 +61,7 @@ bool mux_is_outdated(const struct mux_channel *ch);
 void mux_poll(struct worker *w);
 bool mux_is_due(const struct worker *w);
 
+/* Returns a hash of the id of the node whose channel ends in c. */
+uint32_t mux_origin_of(const struct conn *c);
+
 #endif

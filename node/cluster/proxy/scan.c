@@ -7,6 +7,7 @@
 #include "shard/db/cursor.h"
 
 #define TAGS 16381u
+#define FEW_KEYS 5u /* A page that lacks no more is not worth another round trip. */
 
 struct place {
     uint32_t group;
@@ -99,7 +100,8 @@ static bool asks_next_group(struct proxy_job *j, struct bytes cursor)
     struct request rq = fragment__parse(&done, arena);
     struct scan_step step;
     ((struct bytes *)(uintptr_t)rq.argv)[1] = cursor;
-    bool asks = j->keys < count_of(&rq) && cluster_scan__step(j->map, &rq, arena, &step) == NULL &&
+    bool asks = j->keys + FEW_KEYS < count_of(&rq) &&
+                cluster_scan__step(j->map, &rq, arena, &step) == NULL &&
                 j->map->group_of[step.slot] > j->map->group_of[done.slot];
     buf_init(&j->fragments->request, MEM_REPLY);
     job__drop_fragments(j);

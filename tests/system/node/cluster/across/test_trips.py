@@ -1,5 +1,6 @@
 """Requests across nodes take few round trips, and wait in order (docs/operating/proxy.md)."""
 import itertools
+import signal
 import time
 
 import pytest
@@ -363,3 +364,23 @@ def test_a_request_that_meets_a_failover_does_not_run_after_another_has_shown_th
         assert not (is_shown and replies[0] == b":1\r\n")
         assert all(reply == b":1\r\n" or reply.startswith(b"-TRYAGAIN") for reply in replies)
         assert front.call("MGET", *keys) == [b"1" if reply == b":1\r\n" else None for reply in replies]
+
+
+def test_a_node_that_stops_with_many_waiting_claims_keeps_the_key_for_one_lease(cluster, front):
+    """Only the first claim may be granted. A client with an option of its own joins no line."""
+    owner, (key, _, _) = cluster.primaries[0], new_keys()
+    clients = [front.client() for _ in range(6)]
+    waits, calls = counter(owner, "waits"), calls_of(owner, "incr")
+    owner.call("DEBUG", "LOCK-KEY", key, 1)
+    for client in clients:
+        client.call("CLIENT", "NO-TOUCH", "ON")
+        client.send(b"".join(map(encode, multi(("EVAL", "return redis.call('INCR', ARGV[1])", 0, key)))))
+    until(lambda: counter(owner, "waits") >= waits + len(clients))
+    front.signal(signal.SIGSTOP)
+    try:
+        owner.call("DEBUG", "LOCK-KEY", key, 0)
+        until(lambda: calls_of(owner, "incr") > calls)
+        assert owner.call("GET", key) is None and calls_of(owner, "incr") == calls + 1
+    finally:
+        front.signal(signal.SIGCONT)
+    assert sorted([client.read_raw() for _ in range(3)][-1] for client in clients) == [b"*1\r\n:%d\r\n" % n for n in range(1, 7)]

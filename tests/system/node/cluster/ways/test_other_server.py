@@ -1,6 +1,8 @@
 """What rests on a key's earlier server stays right when a failover, a slot move or a tag rule gives it another (docs/operating/proxy.md)."""
 import contextlib
 import itertools
+import random
+import select
 import signal
 
 import pytest
@@ -219,3 +221,16 @@ def test_readers_of_the_same_keys_claim_nothing(nodes):
         client.send(b"".join(encode(["GET", key]) for key in keys))
     assert all(client.read_raw() == b"$-1\r\n" for client in clients for _ in keys)
     assert reads() - before == len(clients) * len(keys)
+
+
+def test_a_long_reply_that_was_lost_halfway_is_completed_from_its_receipt():
+    """The client reads nothing, so most of the reply is still on the primary when that dies."""
+    with six_and_one() as (groups, front), front.client() as client:
+        set_mode(groups[0], "sync")
+        key, job = new_key(), random.randbytes(40_000_000)
+        front.call("RPUSH", key, job)
+        primary = in_sync(groups[0])[0]
+        client.send(encode(["LPOP", key]))
+        until(lambda: select.select([client.socket], [], [], 0)[0])
+        primary.kill()
+        assert value_of(client.read_raw()) == job and client.call("EXISTS", key) == 0
