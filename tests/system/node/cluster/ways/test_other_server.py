@@ -164,6 +164,7 @@ def test_wait_asks_the_group_to_which_a_write_has_moved(nodes):
     with front.client() as client:
         client.call("SET", key, 1)
         slot_move(groups, key)
+        assert client.call("GET", key) == b"1"  # Now its node knows of the move.
         primary, replica = in_sync(groups[1])
         with frozen(replica):
             primary.call("INCR", key)
