@@ -23,7 +23,7 @@ bool check_wants_facts(struct check *c)
     return c->facts.len == 0;
 }
 
-bool check_ask(struct check *c, struct peer *primary, uint64_t id, bool always, bool wants_facts)
+void check_ask(struct check *c, struct peer *primary, uint64_t id, bool always, bool wants_facts)
 {
     PEER_SEND(primary, BYTES_LIT("SITE"), BYTES_LIT("NOTE"), NUMBER(id),
               bytes_of(always ? "ALWAYS" : "IF-FACTS"),
@@ -32,14 +32,13 @@ bool check_ask(struct check *c, struct peer *primary, uint64_t id, bool always, 
                                        : "SLOTS"));
     const struct resp_value *reply = peer_read(primary);
     struct pending p = {.note.id = id};
-    if (reply->count != 3 || reply->items[1].text.len != sizeof p.slots) return false;
+    if (reply->count != 3 || reply->items[1].text.len != sizeof p.slots) return;
     p.note.group = (uint64_t)reply->items[0].integer;
     memcpy(&p.slots, reply->items[1].text.data, sizeof p.slots);
     p.bytes = reply->items[2].text.len;
     buf_add(&c->facts, &p, sizeof p);
     buf_add_bytes(&c->facts, reply->items[2].text);
     c->asked_s = cli_now_s();
-    return true;
 }
 
 /* Every primary gets all facts, because only it knows which slots it has now. */

@@ -15,8 +15,8 @@ struct check {
     uint32_t repairs;
 };
 bool check_wants_facts(struct check *c);
-/* Asks a primary for a note: always, or only if it has facts. Returns true if it had some. */
-bool check_ask(struct check *c, struct peer *primary, uint64_t id, bool always, bool wants_facts);
+/* Asks a primary for a note: always, or only if it has facts. */
+void check_ask(struct check *c, struct peer *primary, uint64_t id, bool always, bool wants_facts);
 /* Drops the facts of that note, after checking them if the target is exactly there. */
 void check_at_note(struct check *c, struct sink *sink, struct standby_note note, bool is_exact);
 void check_forget_facts(struct check *c);

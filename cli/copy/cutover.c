@@ -1,6 +1,8 @@
 /* The cutover, which ends an import. The source pauses writes until the target has all of them and
  * the two were compared. Then the source refuses writes permanently, so that none goes to the old
  * server unnoticed, and the target resumes expiring and evicting keys. */
+#include <stdio.h>
+
 #include "cli/copy/compare.h"
 #include "cli/copy/dead_letters.h"
 #include "cli/copy/standby.h"
@@ -141,8 +143,12 @@ static bool refuse_writes(struct import *im)
 
 static enum cli_exit release_target(struct import *im, struct buf *said)
 {
+    char epoch[24];
+    snprintf(epoch, sizeof epoch, "%llu", (unsigned long long)im->epoch);
     feeds_stop(im);
-    if (im->to.is_kept && !SITE_CHANGE(&im->target, said, "PROMOTE")) {
+    /* An import that has begun since may be in the middle of a batch. */
+    if (im->to.is_kept &&
+        !SITE_CHANGE(&im->target, said, "PROMOTE", im->to.has_places ? epoch : NULL)) {
         buf_addf(said, "the target is still a standby: run `moonctl import cutover --force`\n");
         return CLI_FAILED;
     }
@@ -196,6 +202,7 @@ enum cli_exit import_cut_over(struct import *im, bool compares_all, struct buf *
         buf_addf(said, "no cutover: the source takes writes again, and is still followed\n");
         return code;
     }
+    if (im->uses_wal) standby_forget_batch(im->standby);
     code = release_target(im, said);
     buf_addf(said,
              "cut over; nobody could write for %.0f ms. Send the clients to the target now.\n%s\n",

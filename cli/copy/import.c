@@ -490,7 +490,12 @@ static enum cli_exit ask_follower(struct import_args *a, enum action action)
                                          : "cutover";
     double timeout_s = a->im.target.target.timeout_s;
     double confirm_s = timeout_s > 0 ? timeout_s / 2 : CONFIRM_S;
+    /* The job would begin again, and shut the cutover out. */
     a->im.to = site_of(&a->im.target);
+    if (a->forces && has_job(&a->im.target, &a->im.to)) {
+        (void)PEER_TRY(&a->im.target, "SITE", "JOB", "standby", "");
+        a->im.to = site_of(&a->im.target);
+    }
     /* A standby shuts its import out by itself. */
     enum cli_exit code = a->forces && a->im.to.is_standby
                              ? CLI_NOT_FOUND

@@ -41,8 +41,7 @@ struct sink *place_open_sink(const struct peer *target, uint64_t epoch)
                         &(struct resp_value){.type = RESP_ERROR,
                                              .text = BYTES_LIT("TRYAGAIN a group does not serve")},
                         BYTES_LIT("this import"));
-        if (s->count == 1) break;
-        /* No primary may forget a step on which another has gone on. */
+        /* No primary may forget a step on which another, the Raft log or the source has gone on. */
         struct bytes info = SINK_CALL(s, l, 0, BYTES_LIT("INFO"), BYTES_LIT("default"))->text;
         bool has_wal = fields_number(info, "aof_enabled") != 0, has_replica = false;
         EACH_MEMBER (m, &s->members) {

@@ -19,8 +19,8 @@
 #define RETRY_S 0.3
 #define SLICE_S 0.2
 #define NOTE_S 1.0
-#define FACTS_S 0.1
-#define ADVANCE_S 2.0 /* A cursor is confirmed this late, when no power failure can take it back. */
+#define FACTS_S 0.02
+#define ADVANCE_S 1.0
 #define DOUBTS_MAX 5u /* A place that is missed while slots move is found at the next try. */
 #define HELD_BYTES_MAX (512u << 20)
 #define NOTES_MAX 64u
@@ -448,13 +448,13 @@ static void ask_notes(struct standby *s)
     if (s->im->hurries || (!measures && !compares)) return;
     if (measures) *a = (struct asked){.id = s->next_id, .asked_s = s->noted_s = now_s};
     uint64_t id = measures ? s->next_id++ : s->next_id + (++s->check.asked << 32);
-    bool has_facts = false;
     EACH_FEED (f, s->im) {
         a->missing += measures;
         if (f->peer.failure == CLI_OK && feed_connect(f))
-            has_facts |= check_ask(&s->check, &f->peer, id, measures, compares);
+            check_ask(&s->check, &f->peer, id, measures, compares);
     }
-    s->facts_s = cli_now_s() + (has_facts ? FACTS_S : NOTE_S);
+    /* A primary rests between the slices of a round. */
+    s->facts_s = cli_now_s() + (now_s < s->check.asked_s + NOTE_S ? FACTS_S : NOTE_S);
 }
 
 static void confirm(struct standby *s, struct peer *source)
@@ -597,6 +597,11 @@ struct standby *standby_new(struct import *im)
     return s;
 }
 
+void standby_forget_batch(struct standby *s)
+{
+    if (s->sink != NULL && s->stage == WHOLE) (void)commit(s, &(struct buf){.len = 0});
+}
+
 void standby_drop_slot(struct standby *s)
 {
     struct peer *source = feeds_reach_source(s->im);
@@ -639,13 +644,17 @@ bool standby_find_source(struct peer *source, const struct peer *target, const c
 bool standby_finish(struct import *im, struct buf *said)
 {
     struct place place;
+    struct buf why = {.tag = MEM_CONN};
     bool is_whole = false, is_known = false;
     if (!site_resume(&im->target, &im->to, NULL, said)) return false;
     place_init(&place);
     for (uint32_t tries = 0; !is_whole && tries < DOUBTS_MAX; tries++) {
         struct sink *sink = place_open_sink(&im->target, im->to.epoch);
         is_whole = place_recover(sink, &place);
+        if (is_whole) /* As in standby_forget_batch(). */
+            (void)place_commit(sink, &place, &(struct buf){.len = 0}, &why);
         is_known = sink_is_ok(sink);
+        is_whole &= is_known;
         if (!is_known && tries + 1 == DOUBTS_MAX)
             buf_addf(said,
                      "the last changes cannot be finished: %s. Mend that, and run this again\n",
@@ -657,6 +666,8 @@ bool standby_finish(struct import *im, struct buf *said)
         buf_addf(said,
                  "WARNING: a primary of the target has lost writes, so transactions may be in "
                  "part\n");
+    buf_free(&why);
+    im->epoch = im->to.epoch;
     im->equal_ms = is_whole ? place.equal_ms : 0;
     place_free(&place);
     return is_known;

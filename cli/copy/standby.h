@@ -18,6 +18,8 @@ bool standby_follows(const struct standby *s, uint64_t *keys_out);
 void standby_describe(const struct standby *s, struct buf *out); /* As feeds_describe(). */
 /* Has the next step connect to the target anew, as after a change of its tag rules. */
 void standby_reconnect(struct standby *s);
+/* Before a promotion, takes the last batch out of the place, which stays behind in the target. */
+void standby_forget_batch(struct standby *s);
 void standby_drop_slot(struct standby *s);
 
 /* Tries the source's other nodes, as the target last knew them. Returns true if `source` is connected. */

@@ -235,7 +235,9 @@ static void find_in_backups(struct bytes info, struct buf *list)
     double proven_s = fields_number(info, "backup_proven_age_seconds"),
            archived_s = fields_number(info, "backup_archive_age_seconds"),
            gap_s = fields_number(info, "backup_archive_gap_age_seconds");
-    if (fields_text(info, "backup_proof_failed").len == 0) return;
+    /* A site that has handed its backups over keeps the times of its last ones. */
+    if (fields_text(info, "backup_proof_failed").len == 0 || is(info, "backup_job", "dormant"))
+        return;
     if (fields_number(info, "backup_age_seconds") > 2 * DAY_S)
         problems_add(list, "backup-old", SEVERITY_NOTICE,
                      "its last backup is over two days old: run `moonctl backup create`, or see "

@@ -164,7 +164,7 @@ def form(cluster, primaries, replicas, plan):
 @contextlib.contextmanager
 def two_sites(folder):
     plan = draw_plan()
-    shapes = random.choice([(2, 1), (2, 1), (1, 2), (3, 0)]), random.choice([(2, 1), (3, 0), (1, 0)])
+    shapes = random.choice([(2, 1), (2, 1), (1, 2), (3, 0)]), random.choice([(2, 1), (3, 0), (1, 0), (1, 2)])
     args = ["--cluster-mode", "proxy", "--cluster-node-timeout", "1000", *["--appendfsync", "always"] * ("power" in plan.faults)]
     print(plan, shapes)
     with network(8) as net, Apart(net, args) as first, Apart(net, args, first_host=4) as second:

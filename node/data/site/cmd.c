@@ -59,6 +59,7 @@ static const char *edit(const struct site_change *c, struct site_record *r)
     uint64_t flags = r->flags;
     bool is_same_peer = strcmp(r->peer, c->given.peer) == 0;
     if ((c->verb == FOLLOW || c->verb >= RESUME) && r->epoch != c->given.epoch) return ERR_EPOCH;
+    if (c->verb == PROMOTE && c->given.epoch != 0 && r->epoch != c->given.epoch) return ERR_EPOCH;
     if (c->verb == FOLLOW || c->verb == GAPS_ADD) r->flags &= ~(uint64_t)SITE_PLACED;
     if (c->verb == FOLLOW || c->verb == CLOSE) memcpy(r->peer, c->given.peer, sizeof r->peer);
     switch (c->verb) {
@@ -308,13 +309,18 @@ static void run_close(struct call *c)
         reply_error(c->reply, ERR_SYNTAX);
 }
 
+static void run_promote(struct call *c)
+{
+    struct site_record r = {.epoch = 0};
+    if (c->argc == 2 || (c->argc == 3 && num_parse_u64(c->argv[2], &r.epoch)))
+        send_change(c, PROMOTE, &r);
+    else
+        reply_error(c->reply, ERR_SYNTAX);
+}
+
 static void run_plain_change(struct call *c)
 {
-    send_change(c,
-                bytes_is(c->argv[1], "promote") ? PROMOTE
-                : bytes_is(c->argv[1], "open")  ? OPEN
-                                                : FOLLOWED,
-                NULL);
+    send_change(c, bytes_is(c->argv[1], "open") ? OPEN : FOLLOWED, NULL);
 }
 
 static bool is_attached(struct call *c)
@@ -511,7 +517,7 @@ static const struct cmd_spec subs[] = {
      .complexity = "O(N), N the size of the value", .summary = "Stores a standby's place in its source's changes, in a hidden key.", .syntax = "key value"},
     {.name = "PLACES", .run = run_places, .arity = 2, .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_NO_MULTI | CMD_NO_VALUE, ROW, .spread = SPREAD_EVERY_CONCAT,
      .complexity = "O(N), N the size of the values", .summary = "Returns the values that SITE PLACE has stored on this node.", .syntax = ""},
-    {.name = "PROMOTE", .run_conn = run_plain_change, .arity = 2, ASKS, .summary = "Puts a standby on its own, and ends its import for good.", .syntax = ""},
+    {.name = "PROMOTE", .run_conn = run_promote, .arity = -2, ASKS, .summary = "Puts a standby on its own, and ends its import for good.", .syntax = "[epoch]"},
     {.name = "REPORT", .run_conn = run_report, .arity = 3, ASKS, .summary = "Tells a standby's node how far it lags.", .syntax = "milliseconds"},
     {.name = "RESUME", .run_conn = run_resume, .arity = -3, ASKS, .summary = "Begins a standby's next epoch, in which it keeps its place and refuses earlier imports.", .syntax = "epoch [source]"},
     {.name = "WHOLE", .run_conn = run_whole, .arity = 2, ASKS, .summary = "Records that a standby has a whole copy, and its place with it.", .syntax = ""},

@@ -23,7 +23,7 @@ bool notes_are_possible(void)
 {
     const struct worker *w = worker_self();
     return w->shard.journal != NULL && !late_log_is_partial() &&
-           (w->map == NULL || w->map->level >= LEVEL_0_4);
+           (w->map == NULL ? !role_is_replica() : w->map->level >= LEVEL_0_4);
 }
 
 uint64_t notes_layout(void)

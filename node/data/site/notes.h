@@ -5,7 +5,7 @@
 
 #include "node/core/worker.h"
 
-/* True if this node has a WAL, and all members can read notes. Any worker may call this and the next. */
+/* True if this node has a WAL of its own writes, and all members can read notes. Any worker may call this and the next. */
 bool notes_are_possible(void);
 /* Returns a number that rises with each move of keys between groups, or 0 while one is under way. */
 uint64_t notes_layout(void);
