@@ -2,6 +2,7 @@
 import json
 import os
 import re
+import shutil
 import signal
 import stat
 from pathlib import Path
@@ -12,7 +13,7 @@ from moonlib.cluster import soon, start_cluster
 from moonlib.contents import contents
 from moonlib.copies import LIBRARY, OPTIONS, Writer, call, ctl, done, everything, make_engines, move_slots, now
 from moonlib.jobs import at, info, job_pids, runs, url
-from moonlib.server import start_moon
+from moonlib.server import ROOT, start_moon
 from moonlib.together import let_pass, until
 
 QUICK = ["--interval", "200ms", "--prove-every", "0"]
@@ -171,6 +172,16 @@ def test_the_backups_move_with_the_leader(tmp_path):
             let_pass(1, "the archive passes that moment")
         done("restore", tmp_path, "--at", moment, "--yes", "-p", target.port)
         assert everything([target]) == keys
+
+
+def test_the_first_format_is_read(tmp_path):
+    """The standby has "early", and a backup job. Its source has notes in its WAL, and "late"."""
+    shutil.unpack_archive(Path(ROOT, "tests/fixtures/standby-v1/sites.tar.gz"), tmp_path)
+    with start_moon(folder=tmp_path / "first", **OPTIONS) as first, start_moon(folder=tmp_path / "second", **OPTIONS) as second:
+        assert (info(second)["backup_job"], info(second)["backup_job_url"]) == ("dormant", "/nonexistent/backups")
+        declare(second, "--follow", url(first))
+        until(lambda: call(second, "MGET", "early", "late") == [b"1", b"2"])
+        assert info(first)["sync_full"] == "0"
 
 
 @pytest.mark.parametrize(("words", "said"), [

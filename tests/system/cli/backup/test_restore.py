@@ -732,6 +732,18 @@ def fixture_s3(tmp_path_factory):
 
 
 @pytest.mark.full
+def test_declared_backups_go_to_s3_with_the_keys_of_their_declaration(s3):
+    with start_moon(appendonly="yes") as node, node.client() as c, start_moon() as target, target.client() as there:
+        declare = ("cluster", "set", "--backup", "s3://backups/declared", "--interval", "200ms", "--prove-every", 0, "--wait", "60s", "-p", node.port)
+        code, _, err = ctl(*declare, env={**s3.env, "AWS_SECRET_ACCESS_KEY": SECRET + "x"})
+        assert code == 10 and "SignatureDoesNotMatch" in err and SECRET not in err
+        done(*declare, env=s3.env)
+        c.call("SET", "k", 1)
+        soon(lambda: ctl("restore", "s3://backups/declared", "--replace", "--yes", "-p", target.port, env=s3.env)[0] == 0 and there.call("GET", "k"))
+        assert SECRET not in Path(node.log_path).read_text(encoding="utf-8") + c.call("INFO", "everything").decode()
+
+
+@pytest.mark.full
 def test_three_groups_go_through_s3_into_four(s3, tmp_path):
     through_failover_and_move(tmp_path, "s3://backups/three groups+/ü", 3, 4, s3.env)
 

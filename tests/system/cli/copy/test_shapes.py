@@ -9,7 +9,6 @@ from moonlib.copies import OPTIONS, Anywhere, Relay, Running, Writer, call, ctl,
 from moonlib.groups import serving
 from moonlib.resp import ReplyError, encode, parse, to_python
 from moonlib.server import start_moon
-from moonlib.together import of_threads
 
 KEYS = [f"kept:{i}" for i in range(300)]
 
@@ -77,21 +76,16 @@ def test_a_second_site_follows_a_node_into_a_cluster_and_back(tmp_path):
                     assert again.process.wait(60) == 0
 
 
-@pytest.mark.parametrize("word, takes_slots", [pytest.param(b"NODES", False, id="alone"),
-                                               pytest.param(b"NODES", True, id="in another cluster", marks=pytest.mark.full),
-                                               pytest.param(b"GROUP", False, id="after the list", marks=pytest.mark.full)])
-def test_a_node_leaves_the_source_in_the_middle_of_a_poll(tmp_path, word, takes_slots):
-    """The import asks the node for its site's name, then for the list of members, and then for the state of its group."""
-    with start_cluster(2, **OPTIONS) as source, start_moon(**OPTIONS) as site, site.client() as there, Relay(source.nodes[0]) as relay:
+@pytest.mark.parametrize("takes_slots", [pytest.param(False, id="alone"), pytest.param(True, id="in another cluster", marks=pytest.mark.full)])
+def test_a_node_leaves_the_source_in_the_middle_of_a_poll(tmp_path, takes_slots):
+    """The import asks the node for its site's name, and then for the list of members. A source with a WAL would wait for the import."""
+    with start_cluster(2, appendonly="no") as source, start_moon(**OPTIONS) as site, site.client() as there, Relay(source.nodes[0]) as relay:
         first, second = source.nodes
         with follow(tmp_path, relay, site) as run:
-            with relay.holding(word):
+            with relay.holding(b"NODES"):
                 done("node", "remove", address(first), "-p", second.port, "--yes")
                 if takes_slots:
                     first.call("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
-                if word == b"GROUP":  # Its follower connects again, finds another site, and gives up.
-                    first.call("CLIENT", "KILL", "TYPE", "replica")
-                    soon(lambda: list(of_threads(run.process.pid, "comm").values()).count(["follower"]) < 2)
             await_poll(run, site)
             write(second, b"alone")
             soon(lambda: run.process.poll() is not None or set(there.call("MGET", *KEYS)) == {b"alone"})
@@ -119,7 +113,7 @@ def test_the_source_may_forget_the_node_that_the_import_was_given(tmp_path, is_a
 
 @pytest.mark.full
 def test_an_import_ends_when_it_has_missed_the_replacement_of_all_nodes(tmp_path):
-    with start_cluster(1, **OPTIONS) as source, start_moon(**OPTIONS) as site, site.client() as there:
+    with start_cluster(1, appendonly="no") as source, start_moon(**OPTIONS) as site, site.client() as there:
         first, second = source.nodes[0], source.start_node()
         write(first, b"first")
         with follow(tmp_path, first, site) as run:
