@@ -84,9 +84,10 @@ static void take_key(struct load *l, const struct load_part *p, int64_t begun_ms
         return;
     }
     int64_t expire_ms = s->file.expire_ms;
-    /* A hash with expiring fields vanishes with its last field, so count it as a key that may
-     * expire. */
-    if (s->type >= RDB_HASH_TIMES_1 && s->type <= RDB_HASH_LISTPACK_TIMES) expire_ms = 0;
+    /* A value whose elements expire vanishes with the last, so count it as a key that may expire. */
+    if ((s->type >= RDB_HASH_TIMES_1 && s->type <= RDB_HASH_LISTPACK_TIMES) ||
+        s->type == RDB_SET_TIMES)
+        expire_ms = 0;
     if (expire_ms >= 0 && expire_ms < begun_ms + SOON_MS)
         buf_add(&l->expiries, &expire_ms, sizeof expire_ms);
     if (l->sink->members.cluster && !l->has_crossing_rule && strcmp(s->module, "TSDB-TYPE") == 0 &&
@@ -447,12 +448,15 @@ uint32_t load_users(struct sink *s, struct bytes lines, const char *workspace)
     uint32_t count = 0;
     while (lines.len > 0 && sink_is_ok(s)) {
         struct bytes line = fields_cut(&lines, '\n');
-        (void)fields_skip(&line, "user ");
-        const struct bytes head[] = {BYTES_LIT("ACL"), BYTES_LIT("SETUSER"), fields_cut(&line, ' '),
-                                     BYTES_LIT("reset")};
-        if (workspace != NULL && memmem(line.data, line.len, workspace, strlen(workspace)) == NULL)
+        bool is_role = bytes_is(fields_cut(&line, ' '), "role"); /* Roles precede their users. */
+        const struct bytes head[] = {BYTES_LIT("ACL"), bytes_of(is_role ? "SETROLE" : "SETUSER"),
+                                     fields_cut(&line, ' '), bytes_of(is_role ? "-@all" : "reset")};
+        if (workspace != NULL && !is_role &&
+            memmem(line.data, line.len, workspace, strlen(workspace)) == NULL)
             continue;
-        if (!SINK_CALL(s, s->lanes, 0, BYTES_LIT("ACL"), BYTES_LIT("GETUSER"), head[2])->null)
+        if (!SINK_CALL(s, s->lanes, 0, BYTES_LIT("ACL"), bytes_of(is_role ? "GETROLE" : "GETUSER"),
+                       head[2])
+                 ->null)
             continue;
         words.len = 0;
         buf_add(&words, head, sizeof head);
@@ -461,7 +465,7 @@ uint32_t load_users(struct sink *s, struct bytes lines, const char *workspace)
                     sink_call(s, s->lanes, 0, (const void *)words.data,
                               (uint32_t)COUNT_IN(struct bytes, &words)),
                     head[2]);
-        count++;
+        count += !is_role;
     }
     buf_free(&words);
     return count;

@@ -5,6 +5,7 @@
 #include "cli/output.h"
 #include "cli/tag_rules.h"
 #include "shard/base/num.h"
+#include "shard/rdb/types.h"
 
 #define SEND_BYTES (64u << 10)
 #define UNANSWERED_MAX 8192u
@@ -239,6 +240,9 @@ void sink_replace(struct sink *s, const struct snapshot *from)
                                   BYTES_LIT("REPLACE"),
                                   BYTES_LIT("ABSTTL")};
     sink_send(s, f->db, f->key, words, f->expire_ms >= 0 ? 6 : 5);
+    const struct bytes bless[] = {BYTES_LIT("BLESS"), BYTES_LIT("SET"), f->key,
+                                  BYTES_LIT("NO-EVICT")};
+    if (f->is_blessed) sink_send(s, f->db, f->key, bless, COUNT_OF(bless));
 }
 
 static void send_batch(struct sink *s)
@@ -292,7 +296,8 @@ void sink_load(struct sink *s, const struct snapshot *from, uint32_t slot)
     }
     at = put_line(at, f->key);
     at = put_line(put_length(at, expiry.len), expiry);
-    at = put_length(at, 1 + from->value.len);
+    at = put_length(at, 1u + f->is_blessed + from->value.len);
+    if (f->is_blessed) *at++ = (char)RDB_OP_AUX;
     *at++ = (char)from->type;
     b->text.len += (size_t)(put_line(at, from->value) - start);
 }

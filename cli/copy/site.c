@@ -213,7 +213,7 @@ void site_set_aside(struct sink *s, enum site_aside kind)
     }
 }
 
-/* ---- Users. ACL LIST has a line "user NAME RULE…" for each. */
+/* ---- Users. ACL LIST has a line "user NAME RULE…" for each, and before them one for each role. */
 
 static struct bytes name_in(struct bytes line)
 {
@@ -221,19 +221,30 @@ static struct bytes name_in(struct bytes line)
     return fields_cut(&line, ' ');
 }
 
-static struct bytes line_of(const struct resp_value *list, struct bytes name)
+static bool is_role(struct bytes line)
+{
+    return bytes_begins(line, "role ");
+}
+
+static struct bytes line_of(const struct resp_value *list, struct bytes name, bool of_role)
 {
     for (uint32_t i = 0; i < list->count; i++)
-        if (bytes_equal(name_in(list->items[i].text), name)) return list->items[i].text;
+        if (bytes_equal(name_in(list->items[i].text), name) &&
+            is_role(list->items[i].text) == of_role)
+            return list->items[i].text;
     return BYTES_LIT("");
 }
 
 static bool set_user(struct peer *to, struct bytes line, struct buf *said)
 {
-    const struct bytes head[] = {BYTES_LIT("ACL"), BYTES_LIT("SETUSER"), name_in(line),
-                                 BYTES_LIT("reset")};
+    const struct bytes head[] = {BYTES_LIT("ACL"), bytes_of(is_role(line) ? "SETROLE" : "SETUSER"),
+                                 name_in(line)};
     struct buf words = {.tag = MEM_CONN};
     buf_add(&words, head, sizeof head);
+    for (struct bytes reset = bytes_of(
+             is_role(line) ? "resetkeys resetchannels alldbs -@all clearselectors" : "reset");
+         reset.len > 0;)
+        buf_add(&words, (struct bytes[]){fields_cut(&reset, ' ')}, sizeof reset);
     for (uint32_t i = 0; line.len > 0; i++) {
         struct bytes word = fields_cut(&line, ' ');
         if (i >= 2) buf_add(&words, &word, sizeof word);
@@ -266,26 +277,27 @@ void site_copy_users(struct peer *source, const struct peer *target, uint64_t ep
     const struct resp_value *ours = PEER_CALL(&to, "ACL", "LIST");
     for (struct bytes names = buf_bytes(copied); names.len > 0;) {
         struct bytes name = fields_cut(&names, ' ');
-        if (line_of(theirs, name).len > 0) continue;
+        if (line_of(theirs, name, false).len > 0) continue;
         PEER_SEND(&to, BYTES_LIT("ACL"), BYTES_LIT("DELUSER"), name);
         changed |= peer_expect(&to, peer_read(&to))->integer > 0;
     }
     if (to.failure == CLI_OK) copied->len = 0;
     for (uint32_t i = 0; i < theirs->count && to.failure == CLI_OK; i++) {
         struct bytes line = theirs->items[i].text, name = name_in(line);
-        if (bytes_equal(name, BYTES_LIT("default")) || bytes_equal(name, own) ||
-            bytes_begins(name, STANDBY_PREFIX))
+        if (!is_role(line) && (bytes_equal(name, BYTES_LIT("default")) || bytes_equal(name, own) ||
+                               bytes_begins(name, STANDBY_PREFIX)))
             continue;
-        if (!bytes_equal(line_of(ours, name), line)) changed |= set_user(&to, line, said);
-        buf_addf(copied, "%.*s ", BYTES_ARG(name));
+        if (!bytes_equal(line_of(ours, name, is_role(line)), line))
+            changed |= set_user(&to, line, said);
+        if (!is_role(line)) buf_addf(copied, "%.*s ", BYTES_ARG(name));
     }
     /* A standalone node may keep its users in an ACL file. */
     if (changed) (void)PEER_TRY(&to, "ACL", "SAVE");
     ours = PEER_CALL(&to, "ACL", "LIST");
     for (uint32_t i = 0; i < ours->count; i++) {
         struct bytes name = name_in(ours->items[i].text);
-        if (line_of(theirs, name).len == 0 && !bytes_equal(name, own) &&
-            !bytes_begins(name, STANDBY_PREFIX))
+        if (!is_role(ours->items[i].text) && line_of(theirs, name, false).len == 0 &&
+            !bytes_equal(name, own) && !bytes_begins(name, STANDBY_PREFIX))
             buf_addf(said, "WARNING: the target has the user %.*s, which the source lacks\n",
                      BYTES_ARG(name));
     }

@@ -197,6 +197,7 @@ static bool take_short_string(struct snapshot *s)
     s->file.key_offset = rdb_offset(&s->in);
     s->file.key = key;
     s->file.expire_ms = s->file.idle_s = s->file.frequency = -1;
+    s->file.is_blessed = false;
     s->type = s->file.type = RDB_STRING;
     s->module[0] = 0;
     s->value = bytes_view(value, (size_t)(at - value));
@@ -225,7 +226,7 @@ enum rdb_what snapshot_next(struct snapshot *s)
 
 void snapshot_payload(const struct snapshot *s, struct buf *out)
 {
-    uint16_t version = (uint16_t)s->file.version;
+    uint16_t version = (uint16_t)rdb_known_version(s->file.version);
     out->len = 0;
     buf_add_byte(out, s->type);
     buf_add_bytes(out, s->value);

@@ -6,7 +6,7 @@
 #include "shard/base/memory/veto.h"
 #include "shard/base/scope.h"
 #include "shard/exec/running.h"
-#include "shard/types/hash.h"
+#include "shard/types/timed.h"
 
 #define UNCOUNTED_BYTES (64 << 10) /* A small value is never refused. */
 
@@ -147,8 +147,8 @@ bool temporal_outlives(struct record *r, int64_t at_ms)
 {
     if (!record_is_due(r, at_ms)) return true;
     if (record_expired(r, at_ms)) return false;
-    (void)hash_drop_due(r, at_ms, UINT64_MAX);
-    return hash_len(r) > 0;
+    (void)timed_drop_due(r, at_ms, UINT64_MAX);
+    return value_len(r) > 0;
 }
 
 static void run_get(struct exec *x)

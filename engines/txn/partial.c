@@ -17,11 +17,11 @@
 #include "engines/txn/draft_priv.h"
 #include "engines/vset/vset.h"
 #include "shard/exec/long_names.h"
-#include "shard/types/hash.h"
 #include "shard/types/list.h"
 #include "shard/types/set.h"
 #include "shard/types/str.h"
 #include "shard/types/stream.h"
+#include "shard/types/timed.h"
 #include "shard/types/zset.h"
 
 /* A dummy element that keeps a partial copy from becoming empty. A command that happens to name it
@@ -98,6 +98,7 @@ bool partial__begin(struct txn_key *k, const struct record *stored)
         draft__drop_copy(k);
         return false;
     }
+    k->copy->flags |= stored->flags & RECORD_BLESSED;
     k->kind = COPY_PARTIAL;
     k->stale = false;
     k->partial.omitted = (int64_t)value_len(stored) - (int64_t)value_len(k->copy);
@@ -122,12 +123,14 @@ static int copy_element(struct record **copy, const struct record *stored, struc
         return queue_copy_message(engine_value_of(*copy), engine_value_of(stored), name);
     if (is_vset(stored))
         return vset_copy_element(engine_value_of(*copy), engine_value_of(stored), name);
-    if (type == VALUE_SET && set_has(stored, name)) return set_add(copy, name);
     if (type == VALUE_ZSET && zset_score(stored, name, &score)) return zset_put(copy, name, score);
-    if (type != VALUE_HASH || !hash_get(stored, name, tmp, &value)) return 0;
-    int64_t time_ms = hash_time(stored, name);
-    if (hash_set(copy, name, value) == HASH_NOMEM) return -1;
-    return time_ms < 0 || hash_try_set_time(copy, name, time_ms) ? 1 : -1;
+    if (type == VALUE_SET ? !set_has(stored, name)
+                          : type != VALUE_HASH || !hash_get(stored, name, tmp, &value))
+        return 0;
+    int64_t time_ms = timed_get(stored, name);
+    if (type == VALUE_SET ? set_add(copy, name) < 0 : hash_set(copy, name, value) == HASH_NOMEM)
+        return -1;
+    return time_ms < 0 || timed_try_set(copy, name, time_ms) ? 1 : -1;
 }
 
 static bool fetch(struct txn_key *k, const struct record *stored, struct bytes name)
@@ -159,7 +162,7 @@ bool partial__may_grow(struct draft *d, const struct txn_key *k, size_t bytes)
 static bool may_count_names(const struct record *stored, const struct request *rq)
 {
     bool is_long = record_key(stored).len > USUAL_NAME_BYTES;
-    if (record_type(stored) == VALUE_HASH) return is_long && hash_times(stored) > 0;
+    if (stored->flags & RECORD_TIMED) return is_long;
     if (record_type(stored) != VALUE_STREAM) return false;
     /* Of XADD's arguments, only the one after IDMP or IDMPAUTO is a name. */
     for (uint32_t i = 2; i < rq->argc && !is_long; i++)

@@ -113,6 +113,7 @@ static struct record *build(struct exec *x, struct rdb_in *in, uint8_t type, str
 {
     struct record *r = NULL;
     struct building building = {.x = x, .key = key};
+    if (type == RDB_SET_TIMES && !exec_may_log_new(x)) return NULL;
     if ((x->access & ACCESS_SCOPED) && !exec_meter(x)->is_unlimited)
         in->tenant = exec_meter(x)->memory.tenant;
     in->fits_quota = fits_quota;
@@ -272,6 +273,9 @@ static enum loaded load_key(struct exec *x, uint32_t arg, struct rdb_in *in)
     int64_t expire_ms = -1;
     if (x->argv[arg + 1].len > 0 && !exec_arg_range(x, arg + 1, 0, INT64_MAX, NULL, &expire_ms))
         return REFUSED;
+    bool is_blessed = value.len > 0 && value.data[0] == RDB_OP_AUX; /* Then the type follows. */
+    value = bytes_view(value.data + is_blessed, value.len - is_blessed);
+    if (is_blessed && !exec_may_log_new(x)) return REFUSED;
     if (value.len == 0) {
         reply_error(x->reply, "ERR Bad data format");
         return REFUSED;
@@ -279,12 +283,14 @@ static enum loaded load_key(struct exec *x, uint32_t arg, struct rdb_in *in)
     in->summed = in->at = value.data + 1;
     in->end = value.data + value.len;
     in->size = in->end_offset = value.len - 1;
-    if (value.data[0] == RDB_STRING && expire_ms == -1) return load_plain_string(x, key, in);
+    if (value.data[0] == RDB_STRING && expire_ms == -1 && !is_blessed)
+        return load_plain_string(x, key, in);
     if (exec_peek_type(x, &key) != VALUE_NONE) return KEPT;
     if (expire_ms != -1 && expire_ms <= exec_passed_ms(x)) return LOADED;
     exec_build_for(x, key.name);
     struct record *r = build(x, in, value.data[0], key.name, expire_ms);
     if (r == NULL) return REFUSED;
+    if (is_blessed) r->flags |= RECORD_BLESSED;
     if (reserve_log(x, exec_value_log_bytes(r) + 2 * key.name.len))
         return exec_put_value(x, key, r, NOTIFY_GENERIC, "restore") ? LOADED : REFUSED;
     exec_free_record(x, r);

@@ -4,7 +4,7 @@
 
 #include "shard/cmd/cmd.h"
 #include "shard/cmd/geo_args.h"
-#include "shard/cmd/zset_add.h"
+#include "shard/cmd/zset_shared.h"
 #include "shard/types/zset.h"
 
 /* ---- arguments and replies */

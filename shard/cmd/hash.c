@@ -1,5 +1,5 @@
 /* The commands that set, read, increment, sample and scan the fields of a hash. */
-#include "shard/types/hash.h"
+#include "shard/types/timed.h"
 
 #include <math.h>
 
@@ -242,14 +242,7 @@ static void run_hmget(struct exec *x)
 /* Returns the number of unexpired fields, which reply_walk() will return. */
 static int64_t live_fields(const struct exec *x, const struct record *r)
 {
-    struct hash_times_iter it;
-    struct bytes field;
-    int64_t time_ms, count = r == NULL ? 0 : (int64_t)hash_len(r);
-    if (likely(r == NULL || !record_is_due(r, x->now_ms))) return count;
-    hash_times_start(r, &it);
-    while (hash_times_next(&it, &field, &time_ms) && time_ms <= x->now_ms)
-        count--;
-    return count;
+    return r == NULL ? 0 : (int64_t)timed_live_count(r, x->now_ms);
 }
 
 /* Returns the reason if expired fields must stay, because their history has no room. */

@@ -1,14 +1,14 @@
-/* TTLs of hash fields: the HEXPIRE, HTTL and HPERSIST families, and HGETEX, HSETEX and HGETDEL. The
- * exec layer drops expired fields when the hash is accessed, or in the background (exec/upkeep.c),
- * so a command sees none. The WAL gets HPEXPIREAT, in milliseconds, for the fields whose TTL was
- * set. */
+/* TTLs of hash fields and set members: the HEXPIRE, HTTL and HPERSIST families, their twins for sets,
+ * and HGETEX, HSETEX and HGETDEL. Here both kinds of element are called fields. The exec layer drops
+ * expired ones when the value is accessed, or in the background (exec/upkeep.c), so a command sees none.
+ * The WAL gets HPEXPIREAT or SPEXPIREAT, in milliseconds, for the fields whose TTL was set. */
 #include "shard/cmd/cmd.h"
 #include "shard/exec/exec.h"
 #include "shard/exec/long_names.h"
 #include "shard/exec/meter.h"
 #include "shard/exec/reply_room.h"
 #include "shard/exec/tap.h"
-#include "shard/types/hash.h"
+#include "shard/exec/timed_kind.h"
 
 #define TIME_MS_MAX ((INT64_C(1) << 46) - 1) /* The latest expiry time of a field, as in Redis. */
 
@@ -46,7 +46,20 @@ struct form {
     const char *bad_count, *too_few, *both;
 };
 
+static const struct timed_kind *kind_of(const struct exec *x)
+{
+    return timed_kind_of(timed_type_of(x->spec));
+}
+
 /* ---- arguments */
+
+/* Refuses a malformed list of fields. For a hash the error has Redis's text. */
+static bool refuse_list(struct exec *x, const char *of_hash)
+{
+    return exec_refuse(x, timed_type_of(x->spec) == VALUE_HASH
+                              ? of_hash
+                              : "ERR expected MEMBERS, a number above 0, and that many members");
+}
 
 static const struct {
     const char *name;
@@ -98,12 +111,12 @@ static bool parse_flag(struct exec *x, const struct form *form, uint32_t *i, uin
 static bool parse_fields(struct exec *x, const struct form *form, uint32_t i, struct fields *f)
 {
     int64_t count;
-    if (f->count > 0) return exec_refuse(x, "ERR FIELDS keyword specified multiple times");
+    if (f->count > 0) return refuse_list(x, "ERR FIELDS keyword specified multiple times");
     if (i + 1 >= x->argc)
-        return exec_refuse(x, "ERR FIELDS requires at least numfields and one field argument");
+        return refuse_list(x, "ERR FIELDS requires at least numfields and one field argument");
     if (!num_parse_i64(x->argv[i], &count) || count < 1 || count > INT32_MAX)
-        return exec_refuse(x, form->bad_count);
-    if (count * form->step > (int64_t)x->argc - i - 1) return exec_refuse(x, form->too_few);
+        return refuse_list(x, form->bad_count);
+    if (count * form->step > (int64_t)x->argc - i - 1) return refuse_list(x, form->too_few);
     f->first = i + 1;
     f->count = (uint32_t)count;
     f->step = form->step;
@@ -118,7 +131,7 @@ static bool parse(struct exec *x, const struct form *form, struct fields *f)
         uint32_t flag = flag_of(word, form->words);
         if (flag != 0) {
             if (!parse_flag(x, form, &i, flag, f)) return false;
-        } else if (bytes_is(word, "FIELDS")) {
+        } else if (bytes_is(word, kind_of(x)->list_word)) {
             if (!parse_fields(x, form, i + 1, f)) return false;
             i = f->first + f->count * f->step - 1;
         } else {
@@ -127,19 +140,19 @@ static bool parse(struct exec *x, const struct form *form, struct fields *f)
             return false;
         }
     }
-    return f->count > 0 || exec_refuse(x, "ERR missing FIELDS argument");
+    return f->count > 0 || refuse_list(x, "ERR missing FIELDS argument");
 }
 
 /* Parses "FIELDS n field …" at argv[2], and allows nothing after it. */
 static bool parse_plain(struct exec *x, struct fields *f)
 {
     int64_t count;
-    if (!bytes_is(x->argv[2], "FIELDS"))
-        return exec_refuse(x,
+    if (!bytes_is(x->argv[2], kind_of(x)->list_word))
+        return refuse_list(x,
                            "ERR Mandatory argument FIELDS is missing or not at the right position");
     if (!num_parse_i64(x->argv[3], &count) || count < 1)
-        return exec_refuse(x, "ERR Number of fields must be a positive integer");
-    if (count != (int64_t)x->argc - 4) return exec_refuse(x, MUST_MATCH);
+        return refuse_list(x, "ERR Number of fields must be a positive integer");
+    if (count != (int64_t)x->argc - 4) return refuse_list(x, MUST_MATCH);
     *f = (struct fields){.first = 4, .count = (uint32_t)count, .step = 1, .time_ms = -1};
     return true;
 }
@@ -174,15 +187,15 @@ static void note(struct done *d, struct bytes word)
     d->args[HEAD_WORDS + d->count++] = word;
 }
 
-/* Logs "key [word] FIELDS n field …". For HDEL and HSET, only the key precedes the fields. */
+/* Logs "key [word] FIELDS n field …". For HDEL, SREM and HSET, only the key precedes the fields. */
 static void log_done(struct done *d, enum opcode op, struct bytes word)
 {
     struct bytes *first = d->args + HEAD_WORDS;
     char many[NUM_I64_TEXT_MAX];
-    if (op != OP_HDEL && op != OP_HSET) {
+    if (op != kind_of(d->x)->remove_op && op != OP_HSET) {
         uint32_t fields = op == OP_HSETEX ? d->count / 2 : d->count;
         *--first = bytes_view(many, num_format_u64(many, fields));
-        *--first = BYTES_LIT("FIELDS");
+        *--first = bytes_of(kind_of(d->x)->list_word);
     }
     if (word.len > 0) *--first = word;
     *--first = d->c.key.name;
@@ -198,7 +211,8 @@ static void finish(struct done *d, enum opcode op, struct bytes word, const char
         return;
     }
     exec_name_fields(d->x, d->args + HEAD_WORDS, d->count, 1);
-    (void)exec_commit(d->x, &d->c, NOTIFY_HASH, event); /* The key exists, so this cannot fail. */
+    /* The key exists, so this cannot fail. */
+    (void)exec_commit(d->x, &d->c, kind_of(d->x)->events, event);
     log_done(d, op, word);
 }
 
@@ -207,19 +221,21 @@ static const struct bytes no_word;
 /* Finishes a command that gave fields a TTL, or deleted them because that time had passed. */
 static void finish_times(struct done *d, int64_t time_ms, bool past)
 {
+    const struct timed_kind *kind = kind_of(d->x);
     char when[NUM_I64_TEXT_MAX];
     if (past)
-        finish(d, OP_HDEL, no_word, "hdel");
+        finish(d, kind->remove_op, no_word, kind->remove_event);
     else
-        finish(d, OP_HPEXPIREAT, bytes_view(when, num_format_i64(when, time_ms)), "hexpire");
+        finish(d, kind->expire_op, bytes_view(when, num_format_i64(when, time_ms)),
+               kind->expire_event);
 }
 
 /* Returns false if memory runs out. */
 static bool set_or_drop(struct done *d, struct bytes field, int64_t time_ms, bool past)
 {
     if (past)
-        hash_delete(&d->c.e.record, field);
-    else if (!hash_try_set_time(&d->c.e.record, field, time_ms))
+        timed_delete(&d->c.e.record, field);
+    else if (!timed_try_set(&d->c.e.record, field, time_ms))
         return false;
     note(d, field);
     return true;
@@ -255,7 +271,7 @@ static bool expire_fields(struct done *d, const struct fields *f, int8_t *codes)
     bool past = is_past(d->x, f->time_ms);
     for (uint32_t i = 0; i < f->count; i++) {
         struct bytes field = field_at(d->x, f, i);
-        int64_t old_ms = d->c.e.record == NULL ? -2 : hash_time(d->c.e.record, field);
+        int64_t old_ms = d->c.e.record == NULL ? -2 : timed_get(d->c.e.record, field);
         if (old_ms == -2) {
             codes[i] = NO_FIELD;
         } else if (!holds(f->flags, old_ms, f->time_ms)) {
@@ -286,7 +302,8 @@ static void expire(struct exec *x, int64_t unit_ms, bool absolute)
     struct fields f = {.time_ms = -1};
     struct done d = {.x = x};
     if (!exec_open_fields(x, &d.c) || !parse_time(x, 2, unit_ms, absolute, &f.time_ms) ||
-        !parse(x, &form, &f) || !afford_time(&d, &f))
+        !parse(x, &form, &f) || !afford_time(&d, &f) ||
+        (timed_type_of(x->spec) == VALUE_SET && !exec_may_log_new(x)))
         return;
     int8_t *codes = arena_alloc(x->scratch, f.count);
     begin(&d, &f);
@@ -298,17 +315,17 @@ static void expire(struct exec *x, int64_t unit_ms, bool absolute)
         exec_reply_nomem(x);
 }
 
-static void run_hexpire(struct exec *x)
+static void run_expire(struct exec *x)
 {
     expire(x, 1000, false);
 }
 
-static void run_hpexpire(struct exec *x)
+static void run_pexpire(struct exec *x)
 {
     expire(x, 1, false);
 }
 
-static void run_hexpireat(struct exec *x)
+static void run_expireat(struct exec *x)
 {
     expire(x, 1000, true);
 }
@@ -324,11 +341,12 @@ static void drop_again(struct exec *x)
         return;
     exec_name_fields(x, NULL, 0, 0);
     (void)exec_drop_due_fields(x, &c, time_ms, (uint64_t)count);
-    (void)exec_commit(x, &c, NOTIFY_HASH, "hexpired"); /* The key exists, so this cannot fail. */
+    /* The key exists, so this cannot fail. */
+    (void)exec_commit(x, &c, kind_of(x)->events, kind_of(x)->expired_event);
     exec_log_same(x, &c);
 }
 
-static void run_hpexpireat(struct exec *x)
+static void run_pexpireat(struct exec *x)
 {
     if (x->replay && x->argc == 4)
         drop_again(x);
@@ -345,7 +363,7 @@ static void report_times(struct exec *x, int64_t unit_ms, bool absolute)
     if (!exec_read_fields(x, &r) || !parse_plain(x, &f)) return;
     reply_array(x->reply, f.count);
     for (uint32_t i = 0; i < f.count; i++) {
-        int64_t time_ms = r == NULL ? NO_FIELD : hash_time(r, field_at(x, &f, i));
+        int64_t time_ms = r == NULL ? NO_FIELD : timed_get(r, field_at(x, &f, i));
         /* A field that has expired but is not deleted yet counts as missing. */
         if (time_ms >= 0 && time_ms <= x->now_ms) time_ms = NO_FIELD;
         if (time_ms >= 0 && !absolute) time_ms -= x->now_ms;
@@ -353,22 +371,22 @@ static void report_times(struct exec *x, int64_t unit_ms, bool absolute)
     }
 }
 
-static void run_httl(struct exec *x)
+static void run_ttl(struct exec *x)
 {
     report_times(x, 1000, false);
 }
 
-static void run_hpttl(struct exec *x)
+static void run_pttl(struct exec *x)
 {
     report_times(x, 1, false);
 }
 
-static void run_hexpiretime(struct exec *x)
+static void run_expiretime(struct exec *x)
 {
     report_times(x, 1000, true);
 }
 
-static void run_hpexpiretime(struct exec *x)
+static void run_pexpiretime(struct exec *x)
 {
     report_times(x, 1, true);
 }
@@ -377,14 +395,14 @@ static void run_hpexpiretime(struct exec *x)
  * if memory runs out. */
 static int8_t persist(struct done *d, struct bytes field)
 {
-    int64_t old_ms = d->c.e.record == NULL ? -2 : hash_time(d->c.e.record, field);
+    int64_t old_ms = d->c.e.record == NULL ? -2 : timed_get(d->c.e.record, field);
     if (old_ms < 0) return (int8_t)old_ms;
-    if (!hash_try_set_time(&d->c.e.record, field, -1)) return 0;
+    if (!timed_try_set(&d->c.e.record, field, -1)) return 0;
     note(d, field);
     return 1;
 }
 
-static void run_hpersist(struct exec *x)
+static void run_persist(struct exec *x)
 {
     struct fields f;
     struct done d = {.x = x};
@@ -396,7 +414,7 @@ static void run_hpersist(struct exec *x)
         codes[i] = persist(&d, field_at(x, &f, i));
         ok = codes[i] != 0;
     }
-    finish(&d, OP_HPERSIST, no_word, "hpersist");
+    finish(&d, kind_of(x)->persist_op, no_word, kind_of(x)->persist_event);
     if (ok)
         reply_codes(x, codes, f.count);
     else
@@ -606,35 +624,57 @@ static void run_hsetex(struct exec *x)
     .since = "7.4.0"
 #define TIMES "EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds"
 #define FIELDS "FIELDS numfields field [field ...]"
+#define OF_SET                                                                                     \
+    .acl = ACL_SET, .keys = {1, 1, 1}, .spread = SPREAD_KEY, .group = "set", .since = "8.12.0",    \
+    .complexity = "O(N), N the number of members given", .preset = PRESET_DATA
+#define SET_EXPIRES                                                                                \
+    .arity = -6, .flags = CMD_WRITE | CMD_FAST | CMD_SHRINKS, OF_SET,                              \
+    .key_flags = KEY_RW | KEY_UPDATE, .temporal = HISTORY_GROWS
+#define SET_REPORTS                                                                                \
+    .arity = -5, .flags = CMD_READONLY | CMD_FAST, OF_SET, .key_flags = KEY_RO | KEY_ACCESS,       \
+    .copy = COPIES_ELEMENTS, .syntax = "key " MEMBERS
+#define MEMBERS "MEMBERS nummembers member [member ...]"
 
 // clang-format off
 static const struct cmd_spec rows[] = {
-    {.name = "HEXPIRE", .run = run_hexpire, EXPIRES, .preset = PRESET_DATA, .temporal = HISTORY_GROWS, .summary = "Sets the TTL of hash fields in seconds.",
+    {.name = "HEXPIRE", .run = run_expire, EXPIRES, .preset = PRESET_DATA, .temporal = HISTORY_GROWS, .summary = "Sets the TTL of hash fields in seconds.",
      .syntax = "key seconds [NX | XX | GT | LT] " FIELDS},
-    {.name = "HEXPIREAT", .run = run_hexpireat, EXPIRES, .preset = PRESET_DATA, .temporal = HISTORY_GROWS, .summary = "Makes fields of a hash expire at a Unix time in seconds.",
+    {.name = "HEXPIREAT", .run = run_expireat, EXPIRES, .preset = PRESET_DATA, .temporal = HISTORY_GROWS, .summary = "Makes fields of a hash expire at a Unix time in seconds.",
      .syntax = "key unix-time-seconds [NX | XX | GT | LT] " FIELDS},
-    {.name = "HEXPIRETIME", .run = run_hexpiretime, REPORTS, .preset = PRESET_DATA, .summary = "Returns the Unix times in seconds at which fields of a hash expire.",
+    {.name = "HEXPIRETIME", .run = run_expiretime, REPORTS, .preset = PRESET_DATA, .summary = "Returns the Unix times in seconds at which fields of a hash expire.",
      .syntax = "key " FIELDS},
     {.name = "HGETDEL", .run = run_hgetdel, .arity = -5, .flags = CMD_WRITE | CMD_FAST | CMD_SHRINKS, OF_HASH, .preset = PRESET_DATA, .temporal = HISTORY_RECORDED,
      .key_flags = KEY_RW | KEY_ACCESS | KEY_DELETE, .since = "8.0.0", .summary = "Returns the values of fields of a hash and deletes the fields.",
      .syntax = "key " FIELDS},
     {.name = "HGETEX", .run = run_hgetex, .arity = -5, .flags = CMD_WRITE | CMD_FAST, OF_HASH, .key_flags = KEY_RW | KEY_ACCESS | KEY_UPDATE, .preset = PRESET_DATA, .temporal = HISTORY_GROWS,
      .since = "8.0.0", .summary = "Returns the values of fields of a hash and sets or removes their expiration.", .syntax = "key [" TIMES " | PERSIST] " FIELDS},
-    {.name = "HPERSIST", .run = run_hpersist, .traits = TRAIT_RUNS_WHEN_FULL, .arity = -5, .flags = CMD_WRITE | CMD_FAST, OF_HASH, .opcode = OP_HPERSIST, .key_flags = KEY_RW | KEY_UPDATE, .preset = PRESET_DATA, .temporal = HISTORY_RECORDED,
+    {.name = "HPERSIST", .run = run_persist, .traits = TRAIT_RUNS_WHEN_FULL, .arity = -5, .flags = CMD_WRITE | CMD_FAST, OF_HASH, .opcode = OP_HPERSIST, .key_flags = KEY_RW | KEY_UPDATE, .preset = PRESET_DATA, .temporal = HISTORY_RECORDED,
      .since = "7.4.0", .summary = "Removes the expiration of fields of a hash.", .syntax = "key " FIELDS},
-    {.name = "HPEXPIRE", .run = run_hpexpire, EXPIRES, .preset = PRESET_DATA, .temporal = HISTORY_GROWS, .summary = "Sets the TTL of hash fields in milliseconds.",
+    {.name = "HPEXPIRE", .run = run_pexpire, EXPIRES, .preset = PRESET_DATA, .temporal = HISTORY_GROWS, .summary = "Sets the TTL of hash fields in milliseconds.",
      .syntax = "key milliseconds [NX | XX | GT | LT] " FIELDS},
-    {.name = "HPEXPIREAT", .run = run_hpexpireat, EXPIRES, .opcode = OP_HPEXPIREAT, .preset = PRESET_DATA, .temporal = HISTORY_GROWS, .summary = "Makes fields of a hash expire at a Unix time in milliseconds.",
+    {.name = "HPEXPIREAT", .run = run_pexpireat, EXPIRES, .opcode = OP_HPEXPIREAT, .preset = PRESET_DATA, .temporal = HISTORY_GROWS, .summary = "Makes fields of a hash expire at a Unix time in milliseconds.",
      .syntax = "key unix-time-milliseconds [NX | XX | GT | LT] " FIELDS},
-    {.name = "HPEXPIRETIME", .run = run_hpexpiretime, REPORTS, .preset = PRESET_DATA, .summary = "Returns the Unix times in milliseconds at which fields of a hash expire.",
+    {.name = "HPEXPIRETIME", .run = run_pexpiretime, REPORTS, .preset = PRESET_DATA, .summary = "Returns the Unix times in milliseconds at which fields of a hash expire.",
      .syntax = "key " FIELDS},
-    {.name = "HPTTL", .run = run_hpttl, REPORTS, .preset = PRESET_DATA, .summary = "Returns the milliseconds until fields of a hash expire.", .syntax = "key " FIELDS,
+    {.name = "HPTTL", .run = run_pttl, REPORTS, .preset = PRESET_DATA, .summary = "Returns the milliseconds until fields of a hash expire.", .syntax = "key " FIELDS,
      .tips = "nondeterministic_output"},
     {.name = "HSETEX", .run = run_hsetex, .arity = -6, .flags = CMD_WRITE | CMD_DENYOOM | CMD_FAST, OF_HASH, .opcode = OP_HSETEX, .key_flags = KEY_RW | KEY_UPDATE, .preset = PRESET_DATA,
      .since = "8.0.0", .summary = "Sets the values of fields of a hash and their expiration.",
      .syntax = "key [NX | XX] [FNX | FXX] [" TIMES " | KEEPTTL] FIELDS numfields field value [field value ...]"},
-    {.name = "HTTL", .run = run_httl, REPORTS, .preset = PRESET_DATA, .summary = "Returns the seconds until fields of a hash expire.", .syntax = "key " FIELDS,
+    {.name = "HTTL", .run = run_ttl, REPORTS, .preset = PRESET_DATA, .summary = "Returns the seconds until fields of a hash expire.", .syntax = "key " FIELDS,
      .tips = "nondeterministic_output"},
+    {.name = "SEXPIRE", .run = run_expire, SET_EXPIRES, .summary = "Sets the TTL of set members in seconds.", .syntax = "key seconds [NX | XX | GT | LT] " MEMBERS},
+    {.name = "SEXPIREAT", .run = run_expireat, SET_EXPIRES, .summary = "Makes members of a set expire at a Unix time in seconds.",
+     .syntax = "key unix-time-seconds [NX | XX | GT | LT] " MEMBERS},
+    {.name = "SEXPIRETIME", .run = run_expiretime, SET_REPORTS, .summary = "Returns the Unix times in seconds at which members of a set expire."},
+    {.name = "SPERSIST", .run = run_persist, .traits = TRAIT_RUNS_WHEN_FULL, .arity = -5, .flags = CMD_WRITE | CMD_FAST, OF_SET, .opcode = OP_SPERSIST, .key_flags = KEY_RW | KEY_UPDATE,
+     .temporal = HISTORY_RECORDED, .summary = "Removes the expiration of members of a set.", .syntax = "key " MEMBERS},
+    {.name = "SPEXPIRE", .run = run_pexpire, SET_EXPIRES, .summary = "Sets the TTL of set members in milliseconds.", .syntax = "key milliseconds [NX | XX | GT | LT] " MEMBERS},
+    {.name = "SPEXPIREAT", .run = run_pexpireat, SET_EXPIRES, .opcode = OP_SPEXPIREAT, .summary = "Makes members of a set expire at a Unix time in milliseconds.",
+     .syntax = "key unix-time-milliseconds [NX | XX | GT | LT] " MEMBERS},
+    {.name = "SPEXPIRETIME", .run = run_pexpiretime, SET_REPORTS, .summary = "Returns the Unix times in milliseconds at which members of a set expire."},
+    {.name = "SPTTL", .run = run_pttl, SET_REPORTS, .summary = "Returns the milliseconds until members of a set expire.", .tips = "nondeterministic_output"},
+    {.name = "STTL", .run = run_ttl, SET_REPORTS, .summary = "Returns the seconds until members of a set expire.", .tips = "nondeterministic_output"},
 };
 // clang-format on
 

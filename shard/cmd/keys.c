@@ -319,7 +319,9 @@ static bool put_copy(struct exec *x, const struct record *source, struct db_key 
         exec_reply_nomem(x);
         return false;
     }
-    exec_open_at(x, key, to); /* `source` must not be read after this call. */
+    if (x->move == NULL)
+        copy->flags &= (uint8_t)~RECORD_BLESSED; /* COPY protects no further key. */
+    exec_open_at(x, key, to);                    /* `source` must not be read after this call. */
     struct record *old = to->e.record;
     to->e.record = copy;
     *replaced_out = old != NULL;

@@ -19,6 +19,7 @@ struct filter {
     /* The value type that TYPE names. It is VALUE_NONE for an unknown name, which no key
      * matches. */
     enum value_type type;
+    uint8_t flags; /* A record must have these. */
 };
 
 /* The records that a walk has found. They do not move while nothing is changed. */
@@ -68,6 +69,7 @@ static void keep_expired(struct walk *w, struct record *r)
 
 static bool passes(const struct filter *f, const struct record *r)
 {
+    if ((r->flags & f->flags) != f->flags) return false;
     if (f->args.type.data != NULL && record_type(r) != f->type) return false;
     return scan_wants(&f->args, record_key(r));
 }
@@ -136,12 +138,13 @@ static uint64_t scan_slot(struct walk *w, uint64_t place, uint16_t slot)
     return exec_owns_slot(w->x, slot) ? scan_until(w, place, slot + 1u) : place;
 }
 
-static void run_scan(struct exec *x)
+void scan_keys(struct exec *x, uint32_t at, uint32_t allowed)
 {
     uint64_t cursor;
     struct walk w = {.x = x, .kept_tail = &w.kept};
     struct scan_args *args = &w.filter.args;
-    if (!scan_parse_cursor(x, 1, &cursor) || !scan_parse_options(x, 2, SCAN_TYPE, args)) return;
+    if (!scan_parse_cursor(x, at, &cursor) || !scan_parse_options(x, 2 * at, allowed, args)) return;
+    w.filter.flags = allowed & SCAN_BLESSED ? RECORD_BLESSED : 0;
     w.filter.type = value_type_by_name(args->type);
     bool one_slot = (x->access & ACCESS_SCOPED) && scope_is_tagged(scope_of(args->pattern));
     uint64_t place = cursor_place(cursor);
@@ -152,6 +155,11 @@ static void run_scan(struct exec *x)
     scan_reply_cursor(x, tag << 32 | cursor_of_place(place));
     reply_kept(&w);
     delete_expired(&w);
+}
+
+static void run_scan(struct exec *x)
+{
+    scan_keys(x, 1, SCAN_TYPE);
 }
 
 static void keys_record(void *ctx, struct record *r)

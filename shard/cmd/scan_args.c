@@ -39,7 +39,7 @@ static bool parse_count(struct exec *x, uint32_t i, int64_t *count_out)
 
 bool scan_parse_options(struct exec *x, uint32_t from, uint32_t allowed, struct scan_args *out)
 {
-    *out = (struct scan_args){.x = x, .reply = x->reply, .count = 10};
+    *out = (struct scan_args){.x = x, .reply = x->reply, .count = spec_scan_count(x->spec)};
     for (uint32_t i = from; i < x->argc; i++) {
         struct bytes option = x->argv[i];
         bool has_value = i + 1 < x->argc;

@@ -20,8 +20,9 @@ struct scan_args {
 enum scan_option {
     SCAN_TYPE = 1,
     SCAN_NOVALUES = 2,
-    SCAN_NOSCORES = 4
-}; /* The options that a command takes besides MATCH and COUNT. */
+    SCAN_NOSCORES = 4,
+    SCAN_BLESSED = 8 /* This is no option: the command wants only blessed keys. */
+};                   /* The options that a command takes besides MATCH and COUNT. */
 
 /* A position in a table means something only to the process whose hash function has ordered it. So in a
  * cluster, where a key can get another server unseen by its client, a cursor has the tag of its process. Any
@@ -39,6 +40,8 @@ uint64_t scan_cursor_of(uint64_t position);
 MUST_CHECK bool scan_parse_cursor(struct exec *x, uint32_t i, uint64_t *cursor_out);
 MUST_CHECK bool scan_parse_options(struct exec *x, uint32_t from, uint32_t allowed,
                                    struct scan_args *out);
+/* Runs SCAN or BLESS SCAN, whose cursor is at argv[at]. It is defined in scan.c. */
+void scan_keys(struct exec *x, uint32_t at, uint32_t allowed);
 static inline bool scan_wants(const struct scan_args *a, struct bytes element)
 {
     return likely(!a->matches) || exec_matches(a->x, a->reply, a->pattern, element);

@@ -7,8 +7,10 @@
 #include "shard/cmd/scan_args.h"
 #include "shard/exec/exec.h"
 #include "shard/exec/inverse.h"
+#include "shard/exec/long_names.h"
 #include "shard/exec/meter.h"
 #include "shard/exec/reply_room.h"
+#include "shard/types/timed.h"
 
 /* ---- adding and removing */
 
@@ -77,17 +79,34 @@ static void run_srem(struct exec *x)
 
 /* Adds the member to the destination. Returns false after an error reply, with nothing changed, if
  * memory runs out. */
-static bool move_in(struct exec *x, struct db_key key, struct bytes member, struct change *to)
+static bool move_in(struct exec *x, struct db_key key, struct bytes member, int64_t time_ms,
+                    struct change *to)
 {
     exec_open_at(x, key, to);
+    if (time_ms >= 0 && !exec_afford_field_time(x, key.name, to->e.record)) return false;
     if (to->e.record == NULL) to->e.record = set_try_new(to->key.name, member, 1, -1);
     if (to->e.record == NULL || set_add(&to->e.record, member) < 0) {
+        exec_abandon(x, to);
+        return false;
+    }
+    if (time_ms >= 0 && !set_try_set_time(&to->e.record, member, time_ms)) {
+        (void)set_remove(&to->e.record, member);
         exec_abandon(x, to);
         return false;
     }
     /* No event is sent yet: as in Redis, it must follow the event of the removal from the
      * source. */
     return exec_commit(x, to, NOTIFY_SET, NULL);
+}
+
+static void log_moved_in(struct exec *x, const struct change *to, struct bytes member,
+                         int64_t time_ms)
+{
+    char when[NUM_I64_TEXT_MAX];
+    const struct bytes timed[] = {to->key.name, bytes_view(when, num_format_i64(when, time_ms)),
+                                  BYTES_LIT("MEMBERS"), BYTES_LIT("1"), member};
+    exec_log(x, to, OP_SADD, (struct bytes[]){to->key.name, member}, 2);
+    if (time_ms >= 0) exec_log(x, to, OP_SPEXPIREAT, timed, COUNT_OF(timed));
 }
 
 static void move_out(struct exec *x, struct db_key key, struct bytes member)
@@ -101,7 +120,7 @@ static void move_out(struct exec *x, struct db_key key, struct bytes member)
 }
 
 /* The two keys may be in two slots, so there are two WAL records. Both keys are read before either
- * changes. */
+ * changes. The member takes its TTL along, unless the destination has that member already. */
 static void run_smove(struct exec *x)
 {
     struct db_key from = exec_key(x, x->argv[1]), to = exec_key(x, x->argv[2]);
@@ -115,13 +134,16 @@ static void run_smove(struct exec *x)
         reply_error(x->reply, ERR_WRONGTYPE);
         return;
     }
-    bool there = set_has(source, member), added = target == NULL || !set_has(target, member);
+    int64_t time_ms = set_time(source, member);
+    bool there = time_ms != -2, added = target == NULL || !set_has(target, member);
     if (there && !bytes_equal(from.name, to.name)) {
         struct change c;
-        if (added && !move_in(x, to, member, &c)) return;
+        if (time_ms >= 0 &&
+            !exec_reserve(x, from.name.len + 2 * to.name.len + 3 * member.len + 256))
+            return;
+        if (added && !move_in(x, to, member, time_ms, &c)) return;
         exec_log_group_begin(x);
-        struct bytes args[2] = {to.name, member};
-        if (added) exec_log(x, &c, OP_SADD, args, 2);
+        if (added) log_moved_in(x, &c, member, time_ms);
         move_out(x, from, member);
         exec_log_group_end(x);
         if (added) exec_notify(x, &to, NOTIFY_SET, "sadd");
@@ -131,11 +153,16 @@ static void run_smove(struct exec *x)
 
 /* ---- Reading. */
 
+static inline bool has_live(const struct exec *x, const struct record *r, struct bytes member)
+{
+    return r != NULL && set_has(r, member) && !timed_is_expired(r, member, x->now_ms);
+}
+
 static void run_sismember(struct exec *x)
 {
     struct record *r;
     if (!exec_read_as(x, x->argv[1], VALUE_SET, &r)) return;
-    reply_i64(x->reply, r != NULL && set_has(r, x->argv[2]));
+    reply_i64(x->reply, has_live(x, r, x->argv[2]));
 }
 
 static void run_smismember(struct exec *x)
@@ -144,14 +171,14 @@ static void run_smismember(struct exec *x)
     if (!exec_read_as(x, x->argv[1], VALUE_SET, &r)) return;
     reply_array(x->reply, (int64_t)x->argc - 2);
     for (uint32_t i = 2; i < x->argc; i++)
-        reply_i64(x->reply, r != NULL && set_has(r, x->argv[i]));
+        reply_i64(x->reply, has_live(x, r, x->argv[i]));
 }
 
 static void run_scard(struct exec *x)
 {
     struct record *r;
-    if (!exec_read_as(x, x->argv[1], VALUE_SET, &r)) return;
-    reply_i64(x->reply, r == NULL ? 0 : (int64_t)set_len(r));
+    if (!exec_read_fields(x, &r)) return;
+    reply_i64(x->reply, r == NULL ? 0 : (int64_t)timed_live_count(r, x->now_ms));
 }
 
 static void reply_members(struct exec *x, const struct record *r)
@@ -174,6 +201,8 @@ static void run_smembers(struct exec *x)
 }
 
 /* ---- Random members. */
+
+#define REDRAWS_MAX 128 /* Each finds a live member in at least half of the cases. */
 
 /* Logs the chosen members, since a replay of SPOP would choose others. */
 static void log_popped(struct exec *x, const struct change *c, struct bytes *args, uint32_t argc)
@@ -245,7 +274,9 @@ static bool draw_few(struct exec *x, const struct record *r, uint64_t count, mem
     if (seen == NULL) return false;
     while (count > 0) {
         struct bytes member = set_random(r, x->rng, tmp);
-        if (!is_drawn_first(seen, places - 1, member)) continue;
+        if (timed_is_expired(r, member, exec_passed_ms(x)) ||
+            !is_drawn_first(seen, places - 1, member))
+            continue;
         drawn(x, member, ctx);
         count--;
     }
@@ -261,12 +292,13 @@ static void draw_distinct(struct exec *x, const struct record *r, uint64_t count
     struct set_iter it;
     char tmp[NUM_I64_TEXT_MAX];
     struct bytes member;
-    uint64_t left = set_len(r);
+    uint64_t left = timed_live_count(r, exec_passed_ms(x));
     bool few = record_encoding(r) == ENC_HASHTABLE && count <= left / 8;
     if (few && draw_few(x, r, count, drawn, ctx)) return;
     set_iter_start(r, &it);
     while (count > 0 && set_iter_next(&it, tmp, &member)) {
-        if (rng_below(x->rng, left--) >= count) continue;
+        if (timed_is_expired(r, member, exec_passed_ms(x)) || rng_below(x->rng, left--) >= count)
+            continue;
         drawn(x, member, ctx);
         count--;
     }
@@ -380,7 +412,7 @@ static void reply_drawn(struct exec *x, struct bytes member, void *ctx)
 
 static void reply_distinct(struct exec *x, const struct record *r, uint64_t count)
 {
-    if (count > set_len(r)) count = set_len(r);
+    count = min_u64(count, timed_live_count(r, exec_passed_ms(x)));
     reply_array(x->reply, (int64_t)count);
     draw_distinct(x, r, count, reply_drawn, NULL);
 }
@@ -398,6 +430,27 @@ static bool random_count(struct exec *x, int64_t *count_out)
     return false;
 }
 
+/* Reads the set for SRANDMEMBER, and returns false after an error reply. Expired members that have to stay
+ * are drawn again, which needs no copy of the set as long as they are few. */
+static bool read_for_draws(struct exec *x, struct record **r_out)
+{
+    if (!exec_read_fields(x, r_out)) return false;
+    struct record *r = *r_out;
+    if (likely(r == NULL || !record_is_due(r, x->now_ms)) ||
+        timed_live_count(r, x->now_ms) > set_len(r) / 2)
+        return true;
+    *r_out = exec_peek(x, &x->key);
+    return true;
+}
+
+static struct bytes draw_live(struct exec *x, const struct record *r, char tmp[NUM_I64_TEXT_MAX])
+{
+    struct bytes member = set_random(r, x->rng, tmp);
+    for (int i = 0; i < REDRAWS_MAX && timed_is_expired(r, member, exec_passed_ms(x)); i++)
+        member = set_random(r, x->rng, tmp);
+    return member;
+}
+
 static void run_srandmember(struct exec *x)
 {
     struct record *r;
@@ -408,12 +461,12 @@ static void run_srandmember(struct exec *x)
         return;
     }
     if (x->argc == 3 && !random_count(x, &count)) return;
-    if (!exec_read_as(x, x->argv[1], VALUE_SET, &r)) return;
+    if (!read_for_draws(x, &r)) return;
     if (x->argc == 2) {
         if (r == NULL)
             reply_null(x->reply);
         else
-            reply_bulk(x->reply, set_random(r, x->rng, tmp));
+            reply_bulk(x->reply, draw_live(x, r, tmp));
         return;
     }
     if (r == NULL || count == 0) {
@@ -426,13 +479,14 @@ static void run_srandmember(struct exec *x)
     }
     reply_array(x->reply, -count);
     for (; exec_draws_on(x, (uint64_t)-count); count++)
-        reply_bulk(x->reply, set_random(r, x->rng, tmp));
+        reply_bulk(x->reply, draw_live(x, r, tmp));
 }
 
 /* ---- SSCAN */
 
 struct sscan {
     struct exec *x;
+    const struct record *record;
     const struct scan_args *args;
     int64_t found;
     uint64_t seen;
@@ -442,7 +496,7 @@ static void sscan_each(void *ctx, struct bytes member)
 {
     struct sscan *s = ctx;
     s->seen++;
-    if (!scan_wants(s->args, member)) return;
+    if (!scan_wants(s->args, member) || timed_is_expired(s->record, member, s->x->now_ms)) return;
     reply_bulk(s->x->reply, member);
     s->found++;
 }
@@ -453,7 +507,7 @@ static void run_sscan(struct exec *x)
     struct record *r;
     struct scan_args args;
     if (!scan_parse_cursor(x, 2, &cursor)) return;
-    if (!exec_read_as(x, x->argv[1], VALUE_SET, &r)) return;
+    if (!exec_read_fields(x, &r)) return;
     if (r == NULL) {
         scan_reply_empty(x);
         return;
@@ -462,7 +516,7 @@ static void run_sscan(struct exec *x)
     struct buf members;
     struct reply inner = scan_collect(x, &members);
     struct reply *outer = x->reply;
-    struct sscan s = {.x = x, .args = &args};
+    struct sscan s = {.x = x, .record = r, .args = &args};
     x->reply = &inner;
     uint64_t steps = scan_steps_max(&args);
     uint64_t position = scan_position_of(cursor);

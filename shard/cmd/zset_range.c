@@ -9,6 +9,7 @@
 #include "shard/cmd/cmd.h"
 #include "shard/cmd/store.h"
 #include "shard/cmd/zset_reply.h"
+#include "shard/cmd/zset_shared.h"
 #include "shard/exec/exec.h"
 #include "shard/exec/inverse.h"
 
@@ -45,8 +46,7 @@ static bool parse_score(struct exec *x, struct bytes text, double *out, bool *op
     return *end == 0 && !isnan(*out);
 }
 
-/* Returns false after an error reply. */
-static bool parse_scores(struct exec *x, uint32_t min, uint32_t max, struct zset_range *out)
+bool zset_parse_scores(struct exec *x, uint32_t min, uint32_t max, struct zset_range *out)
 {
     if (parse_score(x, x->argv[min], &out->min, &out->min_open) &&
         parse_score(x, x->argv[max], &out->max, &out->max_open))
@@ -149,7 +149,7 @@ static bool parse_bounds(struct exec *x, uint32_t first, struct range *q)
     case BY_RANK:
         return exec_arg_i64(x, first, &q->start) && exec_arg_i64(x, first + 1, &q->stop);
     case BY_SCORE:
-        return parse_scores(x, min, max, &q->scores);
+        return zset_parse_scores(x, min, max, &q->scores);
     case BY_LEX:
         return parse_lex(x, min, max, &q->lex);
     }

@@ -167,17 +167,18 @@ struct record *db_find(const struct keyspace *ks, const struct db_key *key)
     return with_value(ks, key, db_peek(ks, key));
 }
 
-static inline uint8_t times_of(const struct record *r)
+/* Returns the flags that give a commit more to do. Most records have none. */
+static inline uint8_t marks_of(const struct record *r)
 {
-    return r != NULL ? r->flags & RECORD_TIMES : 0;
+    return r != NULL ? r->flags & (RECORD_TIMES | RECORD_BLESSED) : 0;
 }
 
 static inline void entry_settle(const struct keyspace *ks, struct db_entry *entry)
 {
     const struct record *r = entry->record;
     entry->was = entry->record;
-    entry->times_before = times_of(r);
-    if (unlikely(entry->times_before != 0)) {
+    entry->marks_before = marks_of(r);
+    if (unlikely(entry->marks_before != 0)) {
         entry->expire_before = record_expire_ms(r);
         entry->due_before = record_due_ms(r);
     }
@@ -309,13 +310,13 @@ static void commit_remove(struct database *db, const struct db_key *key,
     db->groups[key->slot / GROUP_SLOTS]--;
 }
 
-/* Updates the expiry counters and deadlines at a commit, if the key or its fields have a TTL or had
- * one before. */
-static void commit_times(struct keyspace *ks, struct database *db, const struct db_key *key,
+/* Updates the expiry counters and deadlines at a commit, and keeps a blessed key blessed. */
+static void commit_marks(struct keyspace *ks, struct database *db, const struct db_key *key,
                          const struct db_entry *entry)
 {
-    const struct record *r = entry->record;
-    uint8_t before = entry->times_before, now = times_of(r);
+    struct record *r = entry->record;
+    uint8_t before = entry->marks_before & RECORD_TIMES, now = marks_of(r) & RECORD_TIMES;
+    if (r != NULL) r->flags |= entry->marks_before & RECORD_BLESSED;
     int64_t expire_ms = r != NULL ? record_expire_ms(r) : -1,
             due_ms = r != NULL ? record_due_ms(r) : -1;
     int64_t before_ms = before != 0 ? entry->expire_before : -1;
@@ -340,7 +341,7 @@ bool db_commit(struct keyspace *ks, const struct db_key *key, struct db_entry *e
     } else {
         return true;
     }
-    if (unlikely((times_of(r) | entry->times_before) != 0)) commit_times(ks, db, key, entry);
+    if (unlikely((marks_of(r) | entry->marks_before) != 0)) commit_marks(ks, db, key, entry);
     int64_t bytes = mem_thread_data_bytes() - ks->attributed - entry->bytes_before;
     *db__bytes(db, key->slot) += bytes;
     db->bytes += bytes;
@@ -594,7 +595,7 @@ struct slot_totals {
 static void total_expiry(void *ctx, void *item)
 {
     struct slot_totals *t = ctx;
-    t->timed += (times_of(item) & RECORD_TIMED) != 0;
+    t->timed += (marks_of(item) & RECORD_TIMED) != 0;
     int64_t expire_ms = record_expire_ms(item);
     if (expire_ms == -1) return;
     t->expires++;
@@ -692,7 +693,7 @@ static void check_record(void *ctx, void *item)
     struct check *c = ctx;
     const struct record *r = item;
     if (slot_of_key(record_key(r)) != c->slot) c->ok = false;
-    c->timed += (times_of(r) & RECORD_TIMED) != 0;
+    c->timed += (marks_of(r) & RECORD_TIMED) != 0;
     if (!(r->flags & RECORD_EXPIRES)) return;
     c->expires++;
     c->expire_sum_ms += (uint64_t)record_expire_ms(r);

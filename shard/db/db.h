@@ -57,9 +57,9 @@ struct db_entry {
     /* mem_thread_data_bytes() when the key was opened, for the slot's counters. */
     int64_t bytes_before;
     /* The next fields describe `was`, which may already be freed at the commit. */
-    /* The old record's flags RECORD_EXPIRES and RECORD_TIMED. If this is 0, the next two fields are
-     * not set. */
-    uint8_t times_before;
+    /* The old record's flags RECORD_EXPIRES, RECORD_TIMED and RECORD_BLESSED. If this is 0, the next two
+     * fields are not set. */
+    uint8_t marks_before;
     int64_t expire_before; /* The old expiry time, or -1 for none. */
     int64_t due_before;    /* The old record's record_due_ms(). */
     /* The key as db_open() found it. It is filled only while db_on_open() has a listener. */
@@ -69,6 +69,13 @@ struct db_entry {
         size_t bytes; /* The old value's size (value_stored_bytes()). */
     } before;
 };
+/* Sets or clears RECORD_BLESSED of an open key, whatever its earlier record had. */
+static inline void db_bless(struct db_entry *entry, bool is_blessed)
+{
+    entry->marks_before &= (uint8_t)~RECORD_BLESSED;
+    entry->record->flags =
+        (uint8_t)((entry->record->flags & ~RECORD_BLESSED) | (is_blessed ? RECORD_BLESSED : 0));
+}
 /* Returns the key's record for reading, or NULL. An expired record is returned too, so the caller
  * must check the expiry. */
 struct record *db_find(const struct keyspace *ks, const struct db_key *key);

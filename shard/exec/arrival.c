@@ -82,7 +82,7 @@ static bool log_piece(struct arrival *a, struct exec *x)
 {
     if (a->walk.engine == NULL) return exec_log_piece(x, &a->change, &a->pieces);
     if (value_walk_step(&a->walk, 1)) return true;
-    exec_log_value_expiry(x, &a->change);
+    exec_log_key_marks(x, &a->change);
     return false;
 }
 

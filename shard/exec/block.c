@@ -138,7 +138,7 @@ uint32_t block_read_place(const struct request *rq)
     return 0;
 }
 
-/* Position of a blocking move's timeout. BLMOVEM has options after it. */
+/* Position of a blocking move's timeout. BLMOVEM has options after it, and BZMOVE has it one earlier. */
 #define MOVE_TIMEOUT_AT 5u
 
 const char *block_timeout_of(const struct request *rq, int64_t now_ms, int64_t *ms_out)
@@ -149,7 +149,8 @@ const char *block_timeout_of(const struct request *rq, int64_t now_ms, int64_t *
         return block_timeout_ms(rq->argv[block_read_place(rq)], now_ms, ms_out);
     /* BLMPOP and BZMPOP have the timeout first; the others have it last. */
     uint32_t place = rq->spec->flags & CMD_MOVABLE_KEYS ? 1 : rq->argc - 1;
-    if (rq->spec->spread == SPREAD_WAIT_MOVE && place > MOVE_TIMEOUT_AT) place = MOVE_TIMEOUT_AT;
+    uint32_t of_move = MOVE_TIMEOUT_AT - ((rq->spec->acl & ACL_SORTEDSET) != 0);
+    if (rq->spec->spread == SPREAD_WAIT_MOVE && place > of_move) place = of_move;
     return block_timeout(rq->argv[place], now_ms, ms_out);
 }
 

@@ -270,6 +270,7 @@ static bool is_pooled(const struct evict *e, const struct record *r)
 
 static bool is_kept(const struct shard *s, uint8_t db, const struct record *r)
 {
+    if (r->flags & RECORD_BLESSED) return true;
     if (s->engines_listen > 0 && engines_keep(s, db, record_key(r))) return true;
     return record_is_engine(r) && engine_value_of(r)->type->never_evicted;
 }

@@ -18,8 +18,8 @@
 #include "shard/exec/meter.h"
 #include "shard/exec/shard.h"
 #include "shard/exec/tap.h"
+#include "shard/exec/timed_kind.h"
 #include "shard/exec/undone.h"
-#include "shard/types/hash.h"
 #include "shard/types/trail.h"
 
 /* A value of up to this many elements is freed at once, which takes a few microseconds. Larger
@@ -92,6 +92,13 @@ static struct exec_fields copy_fields(struct exec *x, const struct exec_fields *
     return (struct exec_fields){.first = all, .count = from->count, .step = 1};
 }
 
+static void queue_event(struct exec *x, struct exec_event *e)
+{
+    if (x->events == NULL) x->events_tail = &x->events;
+    *x->events_tail = e;
+    x->events_tail = &e->next;
+}
+
 COLD static void note_event(struct exec *x, const struct db_key *key, enum notify_class cls,
                             const char *event)
 {
@@ -103,9 +110,7 @@ COLD static void note_event(struct exec *x, const struct db_key *key, enum notif
     e->key.name.data = (uint8_t *)(e + 1);
     if (cls == NOTIFY_HASH && (x->shard->events & NOTIFY_FIELDS))
         e->fields = copy_fields(x, &x->fields);
-    if (x->events == NULL) x->events_tail = &x->events;
-    *x->events_tail = e;
-    x->events_tail = &e->next;
+    queue_event(x, e);
 }
 
 static inline void report(struct exec *x, const struct db_key *key, enum notify_class cls,
@@ -120,6 +125,12 @@ void exec__publish_events(struct exec *x)
     struct exec_event *e = x->events;
     x->events = NULL;
     for (; e != NULL; e = e->next) {
+        if (e->copy != NULL) {
+            struct slab *own = slab_use(e->shard->slab);
+            record_free(e->copy);
+            (void)slab_use(own);
+            continue;
+        }
         e->lsn = shard_newest_lsn(e->shard);
         e->shard->on_event(e->shard->on_event_ctx, e);
     }
@@ -162,16 +173,24 @@ static inline bool must_stay(const struct exec *x, const struct db_key *key)
            shard_keeps_keys(x->shard->shared);
 }
 
-/* True if the command may leave a hash's expired fields for the background task to delete, because
+/* True if the command uses only the fields or members that it names, or else skips the expired ones
+ * itself. The spec says so for SADD and the like, which then need no instruction for it. */
+static bool minds_fields(const struct exec *x, const struct record *r)
+{
+    return (x->access & ACCESS_FIELDS) ||
+           (record_type(r) == VALUE_SET && x->spec != NULL && x->spec->element != 0);
+}
+
+/* True if the command may leave expired fields or members for the background task to delete, because
  * they cannot change its result. */
 static bool may_leave_fields(const struct exec *x, const struct record *r)
 {
-    if (hash_times(r) <= FIELDS_AT_ONCE_MAX) return false;
-    if (!(x->access & ACCESS_FIELDS))
+    if (timed_count(r) <= FIELDS_AT_ONCE_MAX) return false;
+    if (!minds_fields(x, r))
         return x->spec != NULL && (x->spec->flags & CMD_NO_VALUE) &&
-               (x->spec->flags & CMD_READONLY) && hash_len(r) > hash_times(r);
+               (x->spec->flags & CMD_READONLY) && value_len(r) > timed_count(r);
     for (uint32_t i = 2; (x->spec->flags & CMD_WRITE) && i < x->argc; i++)
-        if (hash_is_expired(r, x->argv[i], x->now_ms)) return false;
+        if (timed_is_expired(r, x->argv[i], x->now_ms)) return false;
     return true;
 }
 
@@ -179,17 +198,18 @@ static bool may_leave_fields(const struct exec *x, const struct record *r)
  * absent. */
 static void expire_named_fields(struct exec *x, struct change *c)
 {
+    const struct timed_kind *kind = timed_kind_of(record_type(c->e.record));
     struct bytes *args = arena_alloc(x->scratch, x->argc * sizeof *args);
     uint32_t count = 0;
     args[0] = c->key.name;
     for (uint32_t i = 2; i < x->argc; i++)
-        if (hash_is_expired(c->e.record, x->argv[i], x->now_ms) &&
-            hash_delete(&c->e.record, x->argv[i]))
+        if (timed_is_expired(c->e.record, x->argv[i], x->now_ms) &&
+            timed_delete(&c->e.record, x->argv[i]))
             args[++count] = x->argv[i];
     stat_bump(&x->shard->stats.expired_fields, count);
     exec_name_fields(x, args + 1, count, 1);
-    exec_log(x, c, OP_HDEL, args, 1 + count);
-    (void)exec_commit(x, c, NOTIFY_HASH, "hexpired");
+    exec_log(x, c, kind->remove_op, args, 1 + count);
+    (void)exec_commit(x, c, kind->events, kind->expired_event);
 }
 
 /* Expires the open key, or expired fields of its hash. The key may be gone afterwards. */
@@ -199,7 +219,7 @@ static void see_to_due(struct exec *x, struct change *c)
         exec__expire_open(x, c);
     else if (may_leave_fields(x, c->e.record))
         exec__expire_fields(x, c, FIELDS_AT_ONCE_MAX);
-    else if ((x->access & ACCESS_FIELDS) && hash_times(c->e.record) > FIELDS_AT_ONCE_MAX)
+    else if (minds_fields(x, c->e.record) && timed_count(c->e.record) > FIELDS_AT_ONCE_MAX)
         expire_named_fields(x, c);
     else
         exec__expire_fields(x, c, UINT64_MAX);
@@ -212,17 +232,17 @@ static bool has_no_field_left(const struct exec *x, const struct record *r)
     struct hash_times_iter it;
     struct bytes field;
     int64_t time_ms;
-    bool writes = x->spec != NULL && (x->spec->flags & CMD_WRITE) && !(x->access & ACCESS_FIELDS);
-    if (hash_times(r) < hash_len(r) || (hash_times(r) > FIELDS_AT_ONCE_MAX && !writes))
+    bool writes = x->spec != NULL && (x->spec->flags & CMD_WRITE) && !minds_fields(x, r);
+    if (timed_count(r) < value_len(r) || (timed_count(r) > FIELDS_AT_ONCE_MAX && !writes))
         return false;
-    for (hash_times_start(r, &it); hash_times_next(&it, &field, &time_ms);)
+    for (timed_start(r, &it); hash_times_next(&it, &field, &time_ms);)
         if (time_ms > x->now_ms) return false;
     return true;
 }
 
 /* Handles a record that has expired or has expired fields. Nothing is deleted if the WAL has no
  * space or the key must stay. An expired key then only reads as absent, and readers of a hash
- * check hash_is_expired(). */
+ * check timed_is_expired(). */
 COLD static struct record *find_due(struct exec *x, const struct db_key *key, struct record *r)
 {
     if (x->access & ACCESS_EXPIRED) return r;
@@ -261,9 +281,9 @@ static void name_due_fields(struct exec *x, const struct record *r, int64_t due_
     struct hash_times_iter it;
     struct bytes field, *all;
     int64_t time_ms;
-    uint64_t n = 0, most = hash_times(r) < max ? hash_times(r) : max;
+    uint64_t n = 0, most = timed_count(r) < max ? timed_count(r) : max;
     all = arena_alloc(x->scratch, most * sizeof *all);
-    hash_times_start(r, &it);
+    timed_start(r, &it);
     while (n < most && hash_times_next(&it, &field, &time_ms) && time_ms <= due_ms) {
         /* An event outlives its fields, and a short name may lie in the iterator. */
         if (field.len > 0 && ((x->shard->events & NOTIFY_FIELDS) || field.len <= NUM_I64_TEXT_MAX))
@@ -277,9 +297,10 @@ uint64_t exec_drop_due_fields(struct exec *x, struct change *c, int64_t due_ms, 
 {
     if (unlikely(wants_field_names(x->shard))) name_due_fields(x, c->e.record, due_ms, max);
     for (const struct shard_tap *t = x->shard->taps.first; t != NULL; t = t->next)
-        if (t->fields_expire != NULL) t->fields_expire(&c->key, x->fields.first, x->fields.count);
+        if (t->fields_expire != NULL)
+            t->fields_expire(&c->key, record_type(c->e.record), x->fields.first, x->fields.count);
     if (!(x->shard->events & NOTIFY_FIELDS)) exec_name_fields(x, NULL, 0, 1);
-    return hash_drop_due(c->e.record, due_ms, max);
+    return timed_drop_due(c->e.record, due_ms, max);
 }
 
 /* Returns how many of the next `max` fields to expire make one step, by the size of their names. */
@@ -289,7 +310,7 @@ static uint64_t fields_of_step(const struct record *r, uint64_t max)
     struct bytes field;
     int64_t time_ms;
     uint64_t n = 0, bytes = 0;
-    hash_times_start(r, &it);
+    timed_start(r, &it);
     for (; n < max && bytes < FIELD_NAMES_BYTES_MAX && hash_times_next(&it, &field, &time_ms); n++)
         bytes += field.len;
     return n;
@@ -297,6 +318,7 @@ static uint64_t fields_of_step(const struct record *r, uint64_t max)
 
 void exec__expire_fields(struct exec *x, struct change *c, uint64_t max)
 {
+    const struct timed_kind *kind = timed_kind_of(record_type(c->e.record));
     char when[NUM_I64_TEXT_MAX], many[NUM_I64_TEXT_MAX];
     if (max != UINT64_MAX && wants_field_names(x->shard)) max = fields_of_step(c->e.record, max);
     uint64_t dropped = exec_drop_due_fields(x, c, x->now_ms, max);
@@ -304,9 +326,9 @@ void exec__expire_fields(struct exec *x, struct change *c, uint64_t max)
     struct bytes args[3] = {c->key.name, bytes_view(when, num_format_i64(when, x->now_ms)),
                             bytes_view(many, num_format_u64(many, dropped))};
     /* Log before committing, because the name may point into the record. */
-    exec_log(x, c, OP_HPEXPIREAT, args, 3);
+    exec_log(x, c, kind->expire_op, args, 3);
     /* The commit cannot fail, because the key already exists. */
-    (void)exec_commit(x, c, NOTIFY_HASH, "hexpired");
+    (void)exec_commit(x, c, kind->events, kind->expired_event);
 }
 
 /* True if the command needs a value that is on disk. Dispatch normally loads values before a
@@ -324,10 +346,26 @@ static inline bool is_due_or_cold(const struct record *r, int64_t now_ms)
            (record_is_cold(r) || record_due_ms(r) <= now_ms);
 }
 
+/* Expired members must sometimes stay, as on a replica. A command that reads the whole set then gets
+ * a copy without them, which lasts until it ends. */
+static struct record *without_expired(struct exec *x, struct record *r)
+{
+    if (r == NULL || record_type(r) != VALUE_SET || !record_is_due(r, exec_passed_ms(x)) ||
+        x->spec == NULL || !(x->spec->acl & (ACL_SET | ACL_SORTEDSET)) || minds_fields(x, r))
+        return r;
+    struct record *copy = value_try_copy(r, record_key(r));
+    if (copy == NULL) return r;
+    struct exec_event *e = arena_alloc(x->scratch, sizeof *e);
+    *e = (struct exec_event){.shard = x->shard, .copy = copy};
+    queue_event(x, e);
+    (void)set_drop_due(copy, x->now_ms, UINT64_MAX);
+    return set_len(copy) > 0 ? copy : NULL;
+}
+
 COLD static struct record *find_due_or_cold(struct exec *x, const struct db_key *key,
                                             struct record *r)
 {
-    if (record_is_due(r, x->now_ms)) r = find_due(x, key, r);
+    if (record_is_due(r, x->now_ms)) r = without_expired(x, find_due(x, key, r));
     return must_load(x, r) ? db_find(x->ks, key) : r;
 }
 
@@ -528,7 +566,7 @@ bool exec_open_as(struct exec *x, struct bytes name, enum value_type type, struc
 bool exec_read_fields(struct exec *x, struct record **record_out)
 {
     x->access |= ACCESS_FIELDS;
-    bool ok = exec_read_as(x, x->argv[1], VALUE_HASH, record_out);
+    bool ok = exec_read_as(x, x->argv[1], timed_type_of(x->spec), record_out);
     x->access &= (uint8_t)~ACCESS_FIELDS;
     return ok;
 }
@@ -536,7 +574,7 @@ bool exec_read_fields(struct exec *x, struct record **record_out)
 bool exec_open_fields(struct exec *x, struct change *c)
 {
     x->access |= ACCESS_FIELDS;
-    bool ok = exec_open_as(x, x->argv[1], VALUE_HASH, c);
+    bool ok = exec_open_as(x, x->argv[1], timed_type_of(x->spec), c);
     x->access &= (uint8_t)~ACCESS_FIELDS;
     return ok;
 }
@@ -713,6 +751,11 @@ void exec_free_rebuilt(struct exec *x, const struct change *c, struct record *r)
 }
 
 /* ---- Writing effects to the WAL */
+
+bool exec_may_log_new(struct exec *x)
+{
+    return x->replay || !x->shard->shared->has_old_members || exec_refuse(x, ERR_OLD_MEMBERS);
+}
 
 /* Makes the reply wait for the record just logged. Later commands that access its slot wait for
  * it too. */

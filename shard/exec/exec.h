@@ -68,6 +68,7 @@ struct exec_event {
     const char *name;
     struct exec_fields fields; /* The hash fields concerned; count is 0 if they are not named. */
     uint64_t lsn;              /* The latest position of that shard's WAL, or 0 without a WAL. */
+    struct record *copy; /* If it is set, this is no event, but a record to free at that time. */
 };
 
 /* A value that moves to another key. Engines are notified of both keys. */
@@ -208,9 +209,9 @@ void exec_open(struct exec *x, struct bytes key, struct change *c);
 void exec_open_at(struct exec *x, struct db_key key, struct change *c);
 MUST_CHECK bool exec_open_as(struct exec *x, struct bytes key, enum value_type type,
                              struct change *c);
-/* Reads or opens the hash in argv[1], for a command that accesses only the fields that it names.
- * Expired fields may remain in the hash. A write never sees an expired field that it names, but a
- * read must check hash_is_expired(). */
+/* Reads or opens the hash or set in argv[1], for a command that accesses only the elements that it
+ * names. Expired ones may remain. A write never sees one that it names, but a read must check
+ * timed_is_expired(). */
 MUST_CHECK bool exec_read_fields(struct exec *x, struct record **record_out);
 MUST_CHECK bool exec_open_fields(struct exec *x, struct change *c);
 /* Stores c->e.record in the keyspace and notifies watchers. Subscribers get `event`, such as
@@ -342,6 +343,12 @@ MUST_CHECK bool exec_reserve(struct exec *x, size_t bytes);
 /* Reserves WAL space for a side effect of a read, on the shard of the key last accessed. If it
  * returns false, skip the side effect; nothing was replied. */
 MUST_CHECK bool exec_try_reserve(struct exec *x, size_t bytes);
+#define ERR_OLD_MEMBERS                                                                            \
+    "ERR The cluster may still have members of release 0.3, which lack this feature. Run "         \
+    "`moonctl cluster upgrade finish` first"
+/* Asks for records that release 0.3 cannot replay. Returns false after an error reply if the
+ * cluster may still have such a member. */
+MUST_CHECK bool exec_may_log_new(struct exec *x);
 /* Replies an error in place of what the command has replied so far. */
 void exec_replace_reply(struct exec *x, const char *error);
 /* Replies an OOM error after an allocation failed. It replaces any partial reply. */

@@ -6,8 +6,7 @@
 #include "shard/base/minmax.h"
 #include "shard/exec/long_names.h"
 #include "shard/exec/shard.h"
-#include "shard/types/hash.h"
-#include "shard/types/set.h"
+#include "shard/exec/timed_kind.h"
 #include "shard/types/str.h"
 #include "shard/types/trail.h"
 #include "shard/types/value.h"
@@ -104,12 +103,13 @@ static void element_changes(const struct record *r, struct bytes name)
     if (v != NULL) inverse_of_element(v, r, name);
 }
 
-/* No field had a TTL at first (inverse_fits()). */
+/* No element had a TTL at first (inverse_fits()). */
 static void time_changes(const struct record *r, struct bytes field)
 {
     struct inverse *v = inverse_for(r);
-    if (v != NULL)
-        v->note(v, OP_HPERSIST, (struct bytes[]){BYTES_LIT("FIELDS"), BYTES_LIT("1"), field}, 3);
+    const struct timed_kind *kind = timed_kind_of(record_type(r));
+    const struct bytes args[] = {bytes_of(kind->list_word), BYTES_LIT("1"), field};
+    if (v != NULL) v->note(v, kind->persist_op, args, COUNT_OF(args));
 }
 
 static void note_ranks(struct inverse *v, const struct record *r, uint64_t first, uint64_t count)

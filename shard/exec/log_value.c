@@ -6,6 +6,7 @@
 #include "shard/exec/exec_priv.h"
 #include "shard/exec/shard.h"
 #include "shard/exec/tap.h"
+#include "shard/exec/timed_kind.h"
 #include "shard/types/str.h"
 #include "shard/types/value.h"
 
@@ -142,42 +143,43 @@ static void log_expiring_values(struct chunk *k, const struct record *r, struct 
     chunk_flush(k);
 }
 
-/* Logs the next hash fields that share one expiry time, as one WAL record. */
+/* Logs the next fields or members that share one expiry time, as one WAL record. */
 static bool log_times(struct chunk *k, const struct record *r, struct value_pieces *p)
 {
+    const struct timed_kind *kind = timed_kind_of(record_type(r));
     struct value_times *t = &p->at.times;
     char when[NUM_I64_TEXT_MAX], many[NUM_I64_TEXT_MAX];
     if (!p->in_times) {
-        hash_times_start(r, &t->it);
+        timed_start(r, &t->it);
         t->values = t->it;
-        t->ahead = record_is_full(r) ? 0 : hash_times(r);
+        t->ahead = record_type(r) == VALUE_HASH && record_is_full(r) ? 0 : timed_count(r);
         t->more = hash_times_next(&t->it, &t->field, &t->time_ms);
         p->in_times = true;
     }
     if (!t->more) return false;
     if (t->ahead == 0) log_expiring_values(k, r, t);
     int64_t time_ms = t->time_ms;
-    k->op = OP_HPEXPIREAT;
+    k->op = kind->expire_op;
     k->argc = 4;
     for (; t->ahead > 0 && t->time_ms == time_ms && !chunk_full(k); t->ahead--) {
         chunk_add(k, t->field, in_tmp(t->field, t->it.tmp));
         t->more = hash_times_next(&t->it, &t->field, &t->time_ms);
     }
     k->args[1] = bytes_view(when, num_format_i64(when, time_ms));
-    k->args[2] = BYTES_LIT("FIELDS");
+    k->args[2] = bytes_of(kind->list_word);
     k->args[3] = bytes_view(many, num_format_u64(many, k->argc - 4));
     chunk_flush(k);
     return t->more;
 }
 
-static bool log_whole_hash(struct chunk *k, const struct record *r, struct value_pieces *p)
+static bool log_hash_or_set(struct chunk *k, const struct record *r, struct value_pieces *p)
 {
     if (!p->in_times) {
-        k->op = OP_HSET;
-        if (log_hash(k, r, p)) return true;
+        k->op = record_type(r) == VALUE_SET ? OP_SADD : OP_HSET;
+        if ((k->op == OP_SADD ? log_set : log_hash)(k, r, p)) return true;
         chunk_flush(k);
     }
-    return hash_times(r) > 0 && log_times(k, r, p);
+    return timed_count(r) > 0 && log_times(k, r, p);
 }
 
 static bool log_zset(struct chunk *k, const struct record *r, struct value_pieces *p)
@@ -194,10 +196,12 @@ static bool log_zset(struct chunk *k, const struct record *r, struct value_piece
     return true;
 }
 
-void exec_log_value_expiry(struct exec *x, const struct change *c)
+void exec_log_key_marks(struct exec *x, const struct change *c)
 {
     char when[NUM_I64_TEXT_MAX];
     int64_t expire_ms = record_expire_ms(c->e.record);
+    if (c->e.record->flags & RECORD_BLESSED)
+        exec_log(x, c, OP_BLESS, (struct bytes[]){c->key.name, BYTES_LIT("SET")}, 2);
     if (expire_ms < 0) return;
     struct bytes args[2] = {c->key.name, bytes_view(when, num_format_i64(when, expire_ms))};
     exec_log(x, c, OP_PEXPIREAT, args, 2);
@@ -235,11 +239,8 @@ bool exec_log_piece(struct exec *x, const struct change *c, struct value_pieces 
         more = log_list(&k, r, p);
         break;
     case VALUE_SET:
-        k.op = OP_SADD;
-        more = log_set(&k, r, p);
-        break;
     case VALUE_HASH:
-        more = log_whole_hash(&k, r, p);
+        more = log_hash_or_set(&k, r, p);
         break;
     case VALUE_ZSET:
         k.op = OP_ZADD;
@@ -257,7 +258,7 @@ bool exec_log_piece(struct exec *x, const struct change *c, struct value_pieces 
     chunk_flush(&k);
     arena_rewind(x->scratch, mark);
     p->begun = true;
-    if (!more) exec_log_value_expiry(x, c);
+    if (!more) exec_log_key_marks(x, c);
     return more;
 }
 
@@ -308,6 +309,9 @@ bool exec_put_value(struct exec *x, struct db_key key, struct record *fresh, enu
     exec_open_at(x, key, &to);
     struct record *old = to.e.record;
     to.e.record = fresh;
+    /* A load, an undo or an import brings the whole key, and not only its value. */
+    if (x->spec == NULL || ((x->spec->traits & TRAIT_RESTORES) && (x->access & ACCESS_EXPIRED)))
+        db_bless(&to.e, fresh->flags & RECORD_BLESSED);
     if (!exec_commit(x, &to, cls, event)) return false;
     /* The value was built before its key was opened, so add it to the slot's bytes now. */
     db_move_bytes(x->ks, &to.key, (int64_t)value_bytes(fresh));
@@ -330,23 +334,23 @@ static size_t text_bytes_max(const struct record *r, size_t bytes, uint64_t elem
 
 size_t exec_value_log_bytes_as(const struct record *r, struct bytes key)
 {
-    if (record_type(r) == VALUE_STREAM) return exec__stream_log_bytes(r, key);
+    if (record_type(r) == VALUE_STREAM) return exec__stream_log_bytes(r, key) + key.len + 64;
     /* Allow for an engine's pieces, plus the expiry. Pieces are joined up to the key's length. */
     if (record_is_engine(r))
         return engine_value_saved_bytes(
                    engine_value_of(r),
                    (key.len < ENGINE_PIECE_BYTES ? key.len : ENGINE_PIECE_BYTES) + 64) +
-               2 * (key.len + 64) + EXEC_RESERVE_SLACK;
+               3 * (key.len + 64) + EXEC_RESERVE_SLACK;
     uint64_t elements = record_type(r) == VALUE_STRING ? 1 : value_len(r);
     size_t bytes = value_bytes(r);
-    /* A record ends when it has enough arguments or bytes. Allow three more, for the last one
-     * and the expiry. */
+    /* A record ends when it has enough arguments or bytes. Allow four more, for the last one,
+     * the expiry and the blessing. */
     size_t records = elements / (piece_size(CHUNK_ARGS, key.len / KEY_BYTES_PER_ARG) / 2) +
-                     bytes / piece_size(CHUNK_BYTES, key.len) + 3;
+                     bytes / piece_size(CHUNK_BYTES, key.len) + 4;
     /* Each expiry time may need its own record, which repeats the field's name. Such fields also
      * split the records of the others. */
-    if (record_type(r) == VALUE_HASH && hash_times(r) > 0) {
-        records += hash_times(r) + 1 + elements / (CHUNK_ARGS * SKIPS_PER_ARG);
+    if (r->flags & RECORD_TIMED) {
+        records += timed_count(r) + 1 + elements / (CHUNK_ARGS * SKIPS_PER_ARG);
         bytes *= 2;
     }
     return text_bytes_max(r, bytes, elements) + EXEC_RESERVE_SLACK + records * (key.len + 64);

@@ -40,7 +40,7 @@ struct value_pieces {
  * walk a large one instead (shard/types/value_walk.h). */
 MUST_CHECK bool exec_log_piece(struct exec *x, const struct change *c, struct value_pieces *p);
 /* Logs the expiry of c->e.record, if it has one. */
-void exec_log_value_expiry(struct exec *x, const struct change *c);
+void exec_log_key_marks(struct exec *x, const struct change *c);
 /* Like exec_log_piece(), but the records go only to the tap `to`, not to the shard's WAL or
  * taps. It may be called inside or outside a command. */
 MUST_CHECK bool shard_save_piece(struct shard *s, struct shard_tap *to, uint8_t db, uint16_t slot,

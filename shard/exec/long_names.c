@@ -4,7 +4,7 @@
 
 #include "shard/base/scope.h"
 #include "shard/exec/log_stream.h"
-#include "shard/types/hash.h"
+#include "shard/types/timed.h"
 #include "shard/types/value.h"
 
 #define ALWAYS_REPEATS 32u /* A name of any length may be repeated this often. */
@@ -105,15 +105,15 @@ static bool stream_fits(struct bytes key, const struct stream *s, uint64_t limit
     return ok;
 }
 
-/* ---- Hashes */
+/* ---- The TTLs of fields and members */
 
 static bool hash_fits(struct bytes key, const struct record *hash, uint64_t more, uint64_t limit)
 {
-    if (fits(key.len, hash_times(hash) + more, limit)) return true;
+    if (fits(key.len, timed_count(hash) + more, limit)) return true;
     struct hash_times_iter it;
     struct bytes field;
     uint64_t records = more; /* Fields with the same expiry time share a record. */
-    hash_times_start(hash, &it);
+    timed_start(hash, &it);
     for (int64_t time_ms, last_ms = -1; hash_times_next(&it, &field, &time_ms); last_ms = time_ms)
         if (time_ms != last_ms && !fits(key.len, ++records, limit)) return false;
     return true;
@@ -128,7 +128,7 @@ bool exec_afford_field_time(struct exec *x, struct bytes key, const struct recor
 bool exec_afford_tenants_value(struct exec *x, struct bytes key, const struct record *r)
 {
     if (!(x->access & ACCESS_SCOPED) || has_run_before(x)) return true;
-    return (record_type(r) == VALUE_HASH
+    return (record_type(r) != VALUE_STREAM
                 ? hash_fits(key, r, 0, WORKSPACE_EXCESS_BYTES)
                 : stream_fits(key, stream_of(r), WORKSPACE_EXCESS_BYTES)) ||
            refuse(x);

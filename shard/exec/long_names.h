@@ -38,7 +38,7 @@ MUST_CHECK static inline bool exec_afford_stream(struct exec *x, struct bytes ke
            exec__afford_stream(x, key, s, &more);
 }
 
-/* Asks for one more expiry time among the fields of a hash. `hash` may be NULL. */
+/* Asks for one more expiry time among the elements of a hash or set. `hash` may be NULL. */
 MUST_CHECK bool exec_afford_field_time(struct exec *x, struct bytes key, const struct record *hash);
 
 /* Applies a workspace's limit to a whole stream or hash that a tenant stores under `key`. */

@@ -166,7 +166,7 @@ bool exec_afford_keys(struct exec *x, uint32_t first, uint32_t count)
 
 bool exec_afford_key_of(struct exec *x, const struct record *r, struct bytes key)
 {
-    if (record_type(r) != VALUE_STREAM && record_type(r) != VALUE_HASH) return true;
+    if (record_type(r) != VALUE_STREAM && !(r->flags & RECORD_TIMED)) return true;
     if (!exec_afford_tenants_value(x, key, r)) return false;
     size_t bytes = exec_value_log_bytes_as(r, key);
     size_t free_bytes = FREE_LOG_FACTOR * value_bytes(r) + FREE_REPEATS * key.len;

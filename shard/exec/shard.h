@@ -49,8 +49,9 @@ struct shard_shared {
     _Atomic uint64_t hll_sparse_max;   /* The hll-sparse-max-bytes setting. */
     /* Number of WALs that refuse writes. Above 0, writes get MISCONF on every shard. */
     _Atomic uint32_t refusing;
-    _Atomic uint32_t refuse_rc;   /* The enum rc with which a WAL last refused writes. */
-    atomic_bool active_expire;    /* Set by DEBUG SET-ACTIVE-EXPIRE. */
+    _Atomic uint32_t refuse_rc;  /* The enum rc with which a WAL last refused writes. */
+    atomic_bool has_old_members; /* The cluster's feature level is that of release 0.3, or lower. */
+    atomic_bool active_expire;   /* Set by DEBUG SET-ACTIVE-EXPIRE. */
     atomic_bool scripts_call_all; /* Set by DEBUG SET-DISABLE-DENY-SCRIPTS. */
     /* CLIENT PAUSE is in force: no key expires or is evicted, but expired keys read as absent. */
     atomic_bool paused;

@@ -376,6 +376,17 @@ static inline bool spec_is_simple(const struct cmd_spec *spec, uint32_t argc)
     return argc - spec->simple_argc.first < spec->simple_argc.count;
 }
 
+/* For SPREAD_CURSOR: the position of the cursor, and the default of COUNT. BLESS SCAN has its own. In
+ * both commands, options are pairs at even positions. */
+static inline uint32_t spec_cursor_at(const struct cmd_spec *spec)
+{
+    return spec->container != NULL ? 2 : 1;
+}
+static inline int64_t spec_scan_count(const struct cmd_spec *spec)
+{
+    return spec->container != NULL ? 1024 : 10;
+}
+
 /* True if the command computes in slices. A job with CMD_BLOCKING only waits for its key. */
 static inline bool spec_works_in_slices(const struct cmd_spec *spec)
 {

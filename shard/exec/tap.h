@@ -5,6 +5,7 @@
 #define MOON_EXEC_TAP_H
 
 #include "shard/journal/journal.h"
+#include "shard/types/record.h"
 
 struct db_key;
 struct record;
@@ -22,9 +23,10 @@ struct shard_tap {
     void (*group)(bool begins);
     /* Called before and after the records that build a whole value. */
     void (*value)(const struct db_key *key, const struct record *r, bool begins);
-    /* Passes the names of expired hash fields before their WAL record, which holds only their
+    /* Passes the names of expired fields or members before their WAL record, which holds only their
      * count. */
-    void (*fields_expire)(const struct db_key *key, const struct bytes *fields, uint32_t count);
+    void (*fields_expire)(const struct db_key *key, enum value_type type,
+                          const struct bytes *fields, uint32_t count);
     /* Called after a record that trims a stream with DELREF or ACKED while it has consumer
      * groups. `ids` is what stream_trim.ids_out has received. */
     void (*trimmed)(const struct db_key *key, const struct record *r, struct bytes ids,

@@ -205,6 +205,7 @@ void decoder_feed(struct decoder *d, const struct record *like, struct bytes chu
         record_set_kind(&kind, record_type(like), (enum value_encoding)head[0]);
         d->record = record_is_full(&kind) ? new_collection(like, head[1] != 0)
                                           : new_blob(like, record_encoding(&kind), head[1]);
+        d->record->flags |= like->flags & RECORD_BLESSED;
         memcpy(d->record->lru, like->lru, sizeof like->lru);
         buf_init(&d->carry, MEM_EXEC);
     }

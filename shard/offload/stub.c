@@ -48,7 +48,7 @@ static struct record *stub_at(const struct record *like, struct record_out place
     struct record *r = record_try_new(record_key(like), record_type(like), ENC_COLD, 0, true,
                                       record_expire_ms(like));
     if (r == NULL) mem_die(record_block_bytes(like));
-    r->flags |= RECORD_COLD;
+    r->flags |= RECORD_COLD | (like->flags & RECORD_BLESSED);
     memcpy(r->lru, like->lru, sizeof r->lru);
     *record_out(r) = place;
     return r;

@@ -13,10 +13,15 @@
 
 #define TEXT_KEEP_BYTES (1u << 20)
 
-bool rdb_know_version(uint32_t version, uint8_t *type)
+uint8_t rdb_type_in(uint32_t version, uint8_t byte)
 {
-    if (version == RDB_VERSION_VALKEY && *type == RDB_HASH_TIMES_1) *type = RDB_HASH_TIMES_VALKEY;
-    return version <= RDB_VERSION_MAX || version == RDB_VERSION_VALKEY;
+    if (version < RDB_VERSION_VALKEY)
+        return byte < RDB_TYPE_COUNT || (byte == RDB_SET_TIMES && version <= RDB_VERSION_MAX)
+                   ? byte
+                   : RDB_UNKNOWN;
+    return byte < RDB_HASH_TIMES_1    ? byte
+           : byte == RDB_HASH_TIMES_1 ? RDB_HASH_TIMES_VALKEY
+                                      : RDB_UNKNOWN;
 }
 
 bool rdb_open(struct rdb_file *f, struct rdb_in *in)
@@ -35,12 +40,8 @@ bool rdb_open(struct rdb_file *f, struct rdb_in *in)
         version = version * 10 + (head.data[i] - '0');
     }
     f->version = (uint32_t)version;
-    uint8_t any = RDB_STRING;
-    if (rdb_know_version(f->version, &any)) return true;
-    return rdb_fail_at(in, 5, RC_UNSUPPORTED,
-                       "RDB version %u: versions 1 to %u and Valkey's %u can be read; let an older "
-                       "Redis or Valkey write it",
-                       f->version, RDB_VERSION_MAX, RDB_VERSION_VALKEY);
+    return valkey || version < RDB_VERSION_VALKEY ||
+           rdb_fail_at(in, 5, RC_UNSUPPORTED, "RDB version %u is none of Redis's", f->version);
 }
 
 /* ---- Entries that are not keys. */
@@ -143,7 +144,13 @@ static bool take_small(struct rdb_file *f, uint8_t opcode, bool *ok)
     case RDB_OP_FREQUENCY:
         *ok = take_frequency(f);
         return true;
+    case RDB_OP_AUX:
+        *ok = take_about(f);
+        if (!*ok || !bytes_is(f->key, RDB_BLESSED)) return !*ok;
+        f->is_blessed = true;
+        return true;
     case RDB_OP_TEMPLATE:
+        if (f->version >= RDB_VERSION_VALKEY) return false;
         *ok = rdb_take_template(f->in);
         return true;
     case RDB_OP_MODULE_AUX:
@@ -160,7 +167,6 @@ static enum rdb_what next_other(struct rdb_file *f, uint8_t opcode)
     case RDB_OP_END:
         return end(f);
     case RDB_OP_AUX:
-        if (!take_about(f)) return RDB_BAD;
         return bytes_is(f->key, RDB_JAVASCRIPT) ? RDB_FUNCTIONS : RDB_ABOUT;
     case RDB_OP_FUNCTION:
         return rdb_take_text(f->in, RDB_PASSING, &f->value) ? RDB_FUNCTIONS : RDB_BAD;
@@ -176,14 +182,19 @@ static enum rdb_what next_other(struct rdb_file *f, uint8_t opcode)
     default:
         break;
     }
-    if (opcode >= RDB_TYPE_COUNT) {
-        (void)rdb_fail_at(f->in, f->key_offset, RC_CORRUPT, "0x%02x is no kind of value or of note",
-                          opcode);
+    f->type = rdb_type_in(f->version, opcode);
+    if (f->type == RDB_UNKNOWN) {
+        if (rdb_known_version(f->version) != f->version)
+            (void)rdb_fail_at(
+                f->in, f->key_offset, RC_UNSUPPORTED,
+                "RDB version %u has a kind of value (0x%02x) that Moon does not know; delete "
+                "the keys that use features newer than Redis 8.10 or Valkey 9.1",
+                f->version, opcode);
+        else
+            (void)rdb_fail_at(f->in, f->key_offset, RC_CORRUPT,
+                              "0x%02x is no kind of value or of note", opcode);
         return RDB_BAD;
     }
-    f->type = opcode;
-    bool known = rdb_know_version(f->version, &f->type);
-    assert(known);
     return rdb_take_text(f->in, RDB_NAME, &f->key) ? RDB_KEY : RDB_BAD;
 }
 
@@ -200,6 +211,7 @@ enum rdb_what rdb_next(struct rdb_file *f)
     uint8_t opcode;
     bool ok = true;
     f->expire_ms = f->idle_s = f->frequency = -1;
+    f->is_blessed = false;
     for (size_t i = 0; i < COUNT_OF(f->in->text); i++) {
         f->in->text[i].len = 0;
         if (unlikely(f->in->text[i].cap > TEXT_KEEP_BYTES)) buf_free(&f->in->text[i]);

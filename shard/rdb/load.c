@@ -25,6 +25,7 @@ struct build {
     struct record *r;
     struct bytes key;
     int64_t expire_ms;
+    bool is_set;
     uint64_t from; /* the offset at which the value begins */
 };
 
@@ -69,8 +70,8 @@ static bool add_timed(struct build *b, struct bytes field, struct bytes value, u
 {
     if (time_ms > TIME_MS_MAX)
         return rdb_fail_at(b->in, b->from, RC_CORRUPT, "a field expires at no time");
-    if (!add_to_hash(b, field, value)) return false;
-    return time_ms == 0 || hash_try_set_time(&b->r, field, (int64_t)time_ms) || no_memory(b);
+    if (!(b->is_set ? add_to_set(b, field, 0) : add_to_hash(b, field, value))) return false;
+    return time_ms == 0 || timed_try_set(&b->r, field, (int64_t)time_ms) || no_memory(b);
 }
 
 static bool add_to_zset(struct build *b, struct bytes member, double score)
@@ -143,15 +144,15 @@ static bool load_hash_with_shared_names(struct build *b, uint8_t type)
     return ok;
 }
 
-/* Loads a hash with field TTLs, in the layout that save.c writes. */
-static bool load_timed_hash(struct build *b)
+/* Loads a hash or set whose elements have TTLs, in the layout that save.c writes. */
+static bool load_timed(struct build *b)
 {
     uint64_t first_ms, count, later;
-    struct bytes field, value;
+    struct bytes field, value = {0};
     if (!rdb_take_u64(b->in, &first_ms) || !rdb_take_length(b->in, &count)) return false;
     for (; count > 0; count--) {
         if (!rdb_take_length(b->in, &later) || !rdb_take_text(b->in, RDB_KEPT, &field) ||
-            !rdb_take_text(b->in, RDB_PASSING, &value))
+            !(b->is_set || rdb_take_text(b->in, RDB_PASSING, &value)))
             return false;
         bool fits = first_ms <= TIME_MS_MAX && later <= TIME_MS_MAX;
         uint64_t time_ms = later == 0 ? 0 : fits ? first_ms + later - 1 : UINT64_MAX;
@@ -300,7 +301,9 @@ static bool load(struct build *b, uint8_t type)
     case RDB_HASH:
         return load_hash(b);
     case RDB_HASH_TIMES:
-        return load_timed_hash(b);
+    case RDB_SET_TIMES:
+        b->is_set = type == RDB_SET_TIMES;
+        return load_timed(b);
     case RDB_HASH_TIMES_VALKEY:
         return load_valkey_hash(b);
     case RDB_HASH_LISTPACK_TIMES:

@@ -6,16 +6,22 @@
 
 #include "shard/ds/idtree.h"
 #include "shard/rdb/in.h"
-#include "shard/types/hash.h"
 #include "shard/types/list.h"
-#include "shard/types/set.h"
+#include "shard/types/timed.h"
 #include "shard/types/zset.h"
 
 #define RDB_VERSION_MAX 15u
 #define RDB_VERSION_VALKEY 80u
-/* Translates the first byte of a value in a file of this version into *type. Returns false if the
- * version is unknown. */
-MUST_CHECK bool rdb_know_version(uint32_t version, uint8_t *type);
+/* Returns the enum rdb_type of a value that begins with this byte. Newer versions keep the types of
+ * older ones, so their files are read up to the first RDB_UNKNOWN. */
+uint8_t rdb_type_in(uint32_t version, uint8_t byte);
+/* Returns the version itself, or for a newer one the newest that Moon knows of the same server. */
+static inline uint32_t rdb_known_version(uint32_t version)
+{
+    return version >= RDB_VERSION_VALKEY ? RDB_VERSION_VALKEY
+           : version > RDB_VERSION_MAX   ? RDB_VERSION_MAX
+                                         : version;
+}
 
 /* ---- Reading a file, entry by entry */
 
@@ -36,10 +42,11 @@ struct rdb_file {
     uint32_t version, db;
     uint64_t key_offset;
     uint8_t type;
+    bool is_blessed;
     int64_t expire_ms;         /* -1 if the key does not expire */
     int64_t idle_s, frequency; /* -1 if the file does not record it */
 };
-/* Returns false if the input is no RDB file, or has a newer version. */
+/* Returns false if the input is no RDB file. */
 MUST_CHECK bool rdb_open(struct rdb_file *f, struct rdb_in *in);
 MUST_CHECK enum rdb_what rdb_next(struct rdb_file *f);
 /* Skips the value of the key, for callers that pass values on as bytes. A value that depends on
@@ -77,11 +84,13 @@ MUST_CHECK bool rdb_save_stream(struct buf *out, const struct stream *s,
 
 /* Whether long strings are compressed. Only the thread that owns the settings changes it. */
 extern bool rdb_compression;
+extern uint32_t rdb_takes_newer_payloads;    /* The setting rdb-version-check is relaxed. */
 extern _Thread_local size_t rdb_plain_below; /* Shorter strings are not compressed, to save time. */
 /* Saving values. rdb_type_of() gives the type byte before the key, and rdb_save_value() writes the
  * value after it. */
 uint8_t rdb_type_of(const struct record *r);
 void rdb_save_value(struct buf *out, const struct record *r);
+void rdb_save_without_times(struct buf *out, const struct record *r); /* As RDB_HASH or RDB_SET. */
 /* The position in a value that is saved in pieces. The value must not change between the pieces. */
 struct rdb_pieces {
     bool begun; /* The caller initializes this to false. */
@@ -138,7 +147,8 @@ struct rdb_use { /* A key's idle time and access frequency. Each is -1 if it is 
 };
 /* This auxiliary field holds the tag rules of the node that wrote the file, if it had any. */
 #define RDB_TAG_RULES "moon-tag-rules"
-#define RDB_OURS "moon-dump" /* Only files that Moon wrote have this auxiliary field. */
+#define RDB_BLESSED "moon-blessed" /* This one precedes a key that BLESS protects. */
+#define RDB_OURS "moon-dump"       /* Only files that Moon wrote have this auxiliary field. */
 /* Writes an auxiliary field. Readers skip names that they do not know. */
 void rdb_save_about(struct buf *out, const char *name, struct bytes value);
 /* Redis refuses a file with a function library that is not Lua. A JavaScript library therefore goes

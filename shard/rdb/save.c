@@ -126,6 +126,27 @@ static bool save_list(struct buf *out, const struct record *r, struct rdb_pieces
     return true;
 }
 
+/* A hash with expiring fields is: earliest time u64 | count | (time - earliest + 1, or 0 for none |
+ * field | value)…. A set with expiring members is the same without values. */
+static void save_first_time(struct buf *out, const struct record *r, struct rdb_pieces *p)
+{
+    struct hash_times_iter times;
+    struct bytes name;
+    timed_start(r, &times);
+    if (hash_times_next(&times, &name, &p->first_ms))
+        buf_add(out, &p->first_ms, sizeof p->first_ms);
+    else
+        p->first_ms = -1;
+}
+
+static inline void save_time(struct buf *out, const struct record *r, struct bytes name,
+                             const struct rdb_pieces *p)
+{
+    if (likely(p->first_ms < 0)) return;
+    int64_t time_ms = timed_get(r, name);
+    rdb_add_length(out, time_ms < 0 ? 0 : (uint64_t)(time_ms - p->first_ms) + 1);
+}
+
 static bool save_set(struct buf *out, const struct record *r, struct rdb_pieces *p, size_t end)
 {
     char tmp[NUM_I64_TEXT_MAX];
@@ -133,38 +154,20 @@ static bool save_set(struct buf *out, const struct record *r, struct rdb_pieces 
     if (!p->begun) set_iter_start(r, &p->at.set);
     while (out->len < end) {
         if (!set_iter_next(&p->at.set, tmp, &v)) return false;
+        save_time(out, r, v, p);
         rdb_add_text(out, v);
     }
     return true;
-}
-
-/* A hash with expiring fields is: earliest time u64 | count | (time - earliest + 1, or 0 for none |
- * field | value)… */
-static void begin_hash(struct buf *out, const struct record *r, struct rdb_pieces *p)
-{
-    struct hash_times_iter times;
-    struct bytes f;
-    p->first_ms = -1;
-    if (hash_times(r) > 0) {
-        hash_times_start(r, &times);
-        bool any = hash_times_next(&times, &f, &p->first_ms);
-        assert(any);
-        buf_add(out, &p->first_ms, sizeof p->first_ms);
-    }
-    rdb_add_length(out, value_len(r));
-    hash_iter_start(r, &p->at.hash);
 }
 
 static bool save_hash(struct buf *out, const struct record *r, struct rdb_pieces *p, size_t end)
 {
     char tmp_f[NUM_I64_TEXT_MAX], tmp_v[NUM_I64_TEXT_MAX];
     struct bytes f, v;
+    if (!p->begun) hash_iter_start(r, &p->at.hash);
     while (out->len < end) {
         if (!hash_iter_next(&p->at.hash, tmp_f, tmp_v, &f, &v)) return false;
-        if (p->first_ms >= 0) {
-            int64_t time_ms = hash_time(r, f);
-            rdb_add_length(out, time_ms < 0 ? 0 : (uint64_t)(time_ms - p->first_ms) + 1);
-        }
+        save_time(out, r, f, p);
         rdb_add_text(out, f);
         rdb_add_text(out, v);
     }
@@ -219,11 +222,11 @@ uint8_t rdb_type_of(const struct record *r)
     case VALUE_LIST:
         return RDB_LIST;
     case VALUE_SET:
-        return RDB_SET;
+        return r->flags & RECORD_TIMED ? RDB_SET_TIMES : RDB_SET;
     case VALUE_ZSET:
         return RDB_ZSET;
     case VALUE_HASH:
-        return hash_times(r) > 0 ? RDB_HASH_TIMES : RDB_HASH;
+        return r->flags & RECORD_TIMED ? RDB_HASH_TIMES : RDB_HASH;
     case VALUE_STREAM:
         return RDB_STREAM_2;
     case VALUE_NONE:
@@ -238,9 +241,10 @@ bool rdb_save_piece(struct buf *out, const struct record *r, struct rdb_pieces *
     bool more = false;
     size_t end = bytes > SIZE_MAX - out->len ? SIZE_MAX : out->len + bytes;
     enum value_type type = record_type(r);
-    bool counts = type == VALUE_LIST || type == VALUE_SET || type == VALUE_ZSET;
-    if (!p->begun && counts) rdb_add_length(out, value_len(r));
-    if (!p->begun && type == VALUE_HASH) begin_hash(out, r, p);
+    if (!p->begun && type >= VALUE_LIST && type <= VALUE_HASH) {
+        save_first_time(out, r, p);
+        rdb_add_length(out, value_len(r));
+    }
     if (type == VALUE_STRING) more = save_string(out, r, p, end);
     if (type == VALUE_STREAM)
         more = rdb_save_stream(out, stream_of(r), &p->at.stream, p->begun, end);
@@ -280,6 +284,15 @@ void rdb_save_value(struct buf *out, const struct record *r)
     p.begun = false;
     bool more = rdb_save_piece(out, r, &p, SIZE_MAX);
     assert(!more);
+}
+
+void rdb_save_without_times(struct buf *out, const struct record *r)
+{
+    struct rdb_pieces p;
+    p.begun = false;
+    p.first_ms = -1;
+    rdb_add_length(out, value_len(r));
+    (void)(record_type(r) == VALUE_SET ? save_set : save_hash)(out, r, &p, SIZE_MAX);
 }
 
 /* Each element is bounded by its size in memory plus a margin. The margin covers numbers that are
@@ -354,6 +367,8 @@ bool rdb_try_dump(struct buf *out, const struct record *r)
     return true;
 }
 
+uint32_t rdb_takes_newer_payloads;
+
 static bool unseal(struct bytes payload, uint8_t *type, struct bytes *inside_out)
 {
     uint16_t version;
@@ -364,7 +379,8 @@ static bool unseal(struct bytes payload, uint8_t *type, struct bytes *inside_out
     memcpy(&crc, seal + sizeof version, sizeof crc);
     *inside_out = bytes_view(payload.data, payload.len - RDB_SEAL_BYTES);
     /* Zero stands for no checksum, as Redis writes it with `rdbchecksum no` and for its replicas. */
-    return rdb_know_version(version, type) &&
+    *type = rdb_type_in(version, *type);
+    return (rdb_known_version(version) == version || rdb_takes_newer_payloads) &&
            (crc == 0 || crc == crc64(0, payload.data, payload.len - sizeof crc));
 }
 
@@ -428,6 +444,7 @@ void rdb_save_key(struct buf *out, int32_t *last_db, uint8_t db, const struct re
         rdb_add_length(out, db);
         *last_db = db;
     }
+    if (r->flags & RECORD_BLESSED) rdb_save_about(out, RDB_BLESSED, BYTES_LIT("1"));
     if (expire_ms != -1) {
         buf_add_byte(out, RDB_OP_EXPIRE_MS);
         buf_add(out, &expire_ms, sizeof expire_ms);

@@ -36,12 +36,14 @@ static bool skip_chunks(struct rdb_in *in)
     return true;
 }
 
-static bool skip_timed_hash(struct rdb_in *in)
+static bool skip_timed(struct rdb_in *in, bool has_values)
 {
     uint64_t count, later;
     if (!rdb_skip(in, 8) || !rdb_take_length(in, &count)) return false;
     for (; count > 0; count--)
-        if (!rdb_take_length(in, &later) || !rdb_skip_text(in) || !rdb_skip_text(in)) return false;
+        if (!rdb_take_length(in, &later) || !rdb_skip_text(in) ||
+            (has_values && !rdb_skip_text(in)))
+            return false;
     return true;
 }
 
@@ -88,7 +90,8 @@ bool rdb_skip_value(struct rdb_in *in, uint8_t type)
     case RDB_STREAM_5:
         return rdb_skip_stream(in, type);
     case RDB_HASH_TIMES:
-        return skip_timed_hash(in);
+    case RDB_SET_TIMES:
+        return skip_timed(in, type == RDB_HASH_TIMES);
     case RDB_HASH_TIMES_VALKEY:
         return skip_texts(in, 2, 8);
     case RDB_HASH_LISTPACK_TIMES:

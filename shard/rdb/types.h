@@ -41,6 +41,9 @@ enum rdb_type {
     RDB_TYPE_COUNT,
     RDB_HASH_TIMES_VALKEY =
         128, /* This number is Moon's own, because Valkey reused one of Redis's. */
+    /* Only Moon writes this: a set whose members expire, laid out like RDB_HASH_TIMES without values. */
+    RDB_SET_TIMES = 200,
+    RDB_UNKNOWN = 201, /* This stands for any byte that is no type in its version. */
 };
 /* The kinds of element in an RDB_ARRAY. An array begins with its count. Then comes 1 and the last
  * inserted index, or 0. Each element is its index, its kind and its value. */

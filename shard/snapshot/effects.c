@@ -162,6 +162,8 @@ static bool save_walked(struct snap_held *h, uint32_t buckets)
     char when[NUM_I64_TEXT_MAX];
     if (value_walk_step(&h->walk, buckets)) return true;
     if (!h->walk.quiet) save_joined(h);
+    if (h->is_blessed && !h->walk.quiet)
+        save_record(h, OP_BLESS, (struct bytes[]){buf_bytes(&h->bytes), BYTES_LIT("SET")}, 2);
     if (h->expire_ms < 0 || h->walk.quiet) return false;
     const struct bytes args[] = {buf_bytes(&h->bytes),
                                  bytes_view(when, num_format_i64(when, h->expire_ms))};
@@ -190,6 +192,7 @@ static void save_value(struct snap_effects *c, uint8_t db, uint16_t slot, const 
     if (unlikely(record_is_full(r)) && value_walk_fits(r)) {
         struct snap_held *h = hold(c, db, slot, r);
         h->expire_ms = record_expire_ms(r);
+        h->is_blessed = r->flags & RECORD_BLESSED;
         buf_add_bytes(&h->bytes, record_key(r));
         snap_hold_elements(h, record_is_engine(r) ? on_effects : on_elements);
         return;
@@ -213,7 +216,8 @@ static void save_key(void *ctx, uint8_t db, uint16_t slot, const struct record *
     char digits[NUM_I64_TEXT_MAX];
     if (c->slots != NULL && !(c->slots[slot / 64] >> slot % 64 & 1)) return;
     stat_bump(&c->keys, 1);
-    if (record_type(r) != VALUE_STRING || record_expire_ms(r) >= 0 || str_len(r) > RECORD_BYTES) {
+    if (record_type(r) != VALUE_STRING || (r->flags & (RECORD_EXPIRES | RECORD_BLESSED)) ||
+        str_len(r) > RECORD_BYTES) {
         save_value(c, db, slot, r);
         return;
     }

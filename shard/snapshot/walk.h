@@ -28,6 +28,7 @@ struct snap_held {
      * the struct. */
     uint16_t slot;
     uint8_t db;
+    bool is_blessed;
     int64_t expire_ms;
     struct buf bytes, joined;
     union {

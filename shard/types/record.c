@@ -150,7 +150,7 @@ static struct record *block_try_remake(const struct record *r, struct bytes key,
     struct record *n = block_try_new(key, value_len, out, expire_ms);
     if (n == NULL) return NULL;
     n->kind = r->kind;
-    n->flags |= r->flags & (RECORD_TIMED | RECORD_COLD | RECORD_TYPE_HIGH);
+    n->flags |= r->flags & (RECORD_TIMED | RECORD_COLD | RECORD_TYPE_HIGH | RECORD_BLESSED);
     memcpy(n->lru, r->lru, sizeof n->lru);
     if (out && r->flags & RECORD_OUT) *record_out(n) = *record_out(r);
     return n;
@@ -283,7 +283,7 @@ bool record_try_rename(struct record **r, struct bytes key)
         n = record_try_new_blob(key, record_type(old), record_encoding(old), value, expire_ms);
         if (n == NULL) return false;
         memcpy(n->lru, old->lru, sizeof n->lru);
-        n->flags |= old->flags & RECORD_TIMED;
+        n->flags |= old->flags & (RECORD_TIMED | RECORD_BLESSED);
     } else {
         n = block_try_remake(old, key, old->value_len, old->flags & RECORD_OUT, expire_ms);
         if (n == NULL) return false;

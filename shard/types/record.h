@@ -43,9 +43,10 @@ enum {
     RECORD_EXPIRES = 1,
     RECORD_OUT = 2,
     RECORD_LONG_KEY = 4,
-    RECORD_TIMED = 8, /* Some fields of this hash have TTLs. record_due_ms() gives the earliest. */
+    RECORD_TIMED = 8, /* Some fields or members have TTLs. record_due_ms() gives the earliest. */
     RECORD_TYPE_HIGH = 16, /* The fifth bit of the value type, whose low four bits are in `kind`. */
     RECORD_COLD = 32,      /* The value is on disk (cold.h). */
+    RECORD_BLESSED = 64, /* The key is never evicted. db_commit() passes this on to a new value. */
 };
 
 struct record {
@@ -64,7 +65,7 @@ struct record_out {
             uint32_t len; /* The bytes in use. */
             uint32_t cap; /* The allocated size, which is needed to free the blob. */
         };
-        /* A full encoding may use this field. A hash keeps its earliest field expiry here. */
+        /* A full encoding may use this field. A hash or set keeps its earliest expiry here. */
         int64_t due_ms;
     };
 };
@@ -123,7 +124,7 @@ static inline struct record_out *record_out(const struct record *r)
 #define RECORD_TIMES (RECORD_EXPIRES | RECORD_TIMED)
 /* Returns the earliest field expiry of a packed hash. It is defined in hash_timed.c. */
 int64_t record__packed_due_ms(const struct record *r) __attribute__((pure));
-/* Returns the earliest time at which the record or one of its hash fields expires, or -1. */
+/* Returns the earliest time at which the record or one of its elements expires, or -1. */
 static inline int64_t record_due_ms(const struct record *r)
 {
     int64_t ms = record_expire_ms(r);

@@ -102,7 +102,9 @@ static bool add_named(const struct record *r, struct value_section *p)
         if (len > p->names.len - at) break;
         struct bytes name = bytes_view(p->names.data + at, len), value;
         bool is_hash = record_type(r) == VALUE_HASH;
-        value_section_add_number(p, is_hash ? (uint64_t)hash_time(r, name) : set_has(r, name));
+        /* A member without a TTL counts 1, and a missing one 0. */
+        value_section_add_number(p,
+                                 (uint64_t)(is_hash ? hash_time(r, name) : set_time(r, name) + 2));
         if (is_hash && hash_get(r, name, tmp, &value)) value_section_add(p, value);
     }
     return false;

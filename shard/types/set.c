@@ -7,6 +7,7 @@
 #include "shard/base/hash.h"
 #include "shard/ds/compact.h"
 #include "shard/ds/intset.h"
+#include "shard/types/hash.h"
 #include "shard/types/packed_priv.h"
 #include "shard/types/trail.h"
 #include "shard/types/types_priv.h"
@@ -17,6 +18,7 @@
 struct set_full {
     struct table members; /* The members' nodes. */
     uint64_t node_bytes;  /* The allocated size of the nodes. */
+    struct record *times; /* See set_times(). NULL if no member has a TTL. */
 };
 static_assert(offsetof(struct set_full, members) == 0, "value.c looks it up");
 
@@ -100,6 +102,8 @@ static void drain_one(void *ctx, void *item)
 static bool full_free_slice(void *full, uint32_t max)
 {
     struct set_full *s = full;
+    if (s->times != NULL && !value_free_slice(s->times, max)) return false;
+    s->times = NULL;
     if (table_drain(&s->members, max, drain_one, s)) return false;
     assert(s->node_bytes == 0);
     slab_free(s, sizeof *s);
@@ -370,15 +374,97 @@ static bool full_remove(struct set_full *s, struct bytes member)
     return true;
 }
 
+static bool change_time(struct record *r, struct bytes member, int64_t time_ms);
+
 bool set_remove(struct record **r, struct bytes member)
 {
     if (unlikely(value_trail != NULL)) value_trail->element_changes(*r, member);
+    if (unlikely((*r)->flags & RECORD_TIMED)) (void)change_time(*r, member, -1);
     if (encoding(*r) == ENC_HASHTABLE) return full_remove(set_full(*r), member);
     if (encoding(*r) == ENC_INTSET) return intset_remove_member(r, member);
     const uint8_t *p = find_packed(*r, member);
     if (p == NULL) return false;
     packed_cut(r, p, lp_entry_size(p), 1);
     return true;
+}
+
+/* ---- TTLs of members */
+
+const struct record *set_times(const struct record *r)
+{
+    assert(r->flags & RECORD_TIMED);
+    return set_full(r)->times;
+}
+
+/* Stores the earliest expiry time in the record, and frees the hash of times if it is empty. */
+static void note_due(struct record *r)
+{
+    struct set_full *s = set_full(r);
+    if (s->times != NULL && hash_len(s->times) == 0) {
+        record_free(s->times);
+        s->times = NULL;
+    }
+    r->flags = (uint8_t)(s->times != NULL ? r->flags | RECORD_TIMED : r->flags & ~RECORD_TIMED);
+    record_out(r)->due_ms = s->times != NULL ? record_due_ms(s->times) : 0;
+}
+
+static bool try_put_time(struct set_full *s, struct bytes member, int64_t time_ms)
+{
+    if (s->times == NULL && (s->times = hash_try_new(BYTES_LIT(""), -1)) == NULL) return false;
+    bool is_new = !hash_has(s->times, member);
+    if (is_new && hash_set(&s->times, member, BYTES_LIT("")) == HASH_NOMEM) return false;
+    if (hash_try_set_time(&s->times, member, time_ms)) return true;
+    if (is_new) hash_delete(&s->times, member);
+    return false;
+}
+
+/* Removing a TTL never fails. The trail would take the hash of times for the key "". */
+static bool change_time(struct record *r, struct bytes member, int64_t time_ms)
+{
+    const struct value_trail *trail = value_trail;
+    struct set_full *s = set_full(r);
+    value_trail = NULL;
+    bool ok = time_ms == -1 || try_put_time(s, member, time_ms);
+    if (time_ms == -1) hash_delete(&s->times, member);
+    value_trail = trail;
+    note_due(r);
+    return ok;
+}
+
+int64_t set_time(const struct record *r, struct bytes member)
+{
+    int64_t time_ms = r->flags & RECORD_TIMED ? hash_time(set_times(r), member) : -1;
+    return time_ms >= 0 ? time_ms : set_has(r, member) ? -1 : -2;
+}
+
+bool set_try_set_time(struct record **r, struct bytes member, int64_t time_ms)
+{
+    assert_slow(set_has(*r, member));
+    if (unlikely(value_trail != NULL)) value_trail->time_changes(*r, member);
+    if (time_ms == -1 && !((*r)->flags & RECORD_TIMED)) return true;
+    return set_try_unpack(r) && change_time(*r, member, time_ms);
+}
+
+uint64_t set_drop_due(struct record *r, int64_t now_ms, uint64_t max)
+{
+    if (!(r->flags & RECORD_TIMED)) return 0;
+    const struct value_trail *trail = value_trail;
+    struct set_full *s = set_full(r);
+    struct hash_times_iter it;
+    struct bytes member;
+    int64_t time_ms;
+    hash_times_start(s->times, &it);
+    for (uint64_t n = 0; n < max && hash_times_next(&it, &member, &time_ms) && time_ms <= now_ms;
+         n++) {
+        if (unlikely(trail != NULL)) trail->element_changes(r, member);
+        bool was_member = full_remove(s, member);
+        assert(was_member);
+    }
+    value_trail = NULL;
+    uint64_t dropped = hash_drop_due(s->times, now_ms, max);
+    value_trail = trail;
+    note_due(r);
+    return dropped;
 }
 
 /* ---- walks */
@@ -585,7 +671,8 @@ static uint64_t full_len(const void *full)
 static size_t full_bytes(const void *full)
 {
     const struct set_full *s = full;
-    return slab_good_size(sizeof *s) + table_bytes(&s->members) + s->node_bytes;
+    return slab_good_size(sizeof *s) + table_bytes(&s->members) + s->node_bytes +
+           (s->times != NULL ? value_bytes(s->times) : 0);
 }
 
 static void *full_try_copy(const void *full)
@@ -601,7 +688,10 @@ static void *full_try_copy(const void *full)
         full_free_all(copy);
         return NULL;
     }
-    return copy;
+    if (s->times == NULL || (copy->times = value_try_copy(s->times, BYTES_LIT(""))) != NULL)
+        return copy;
+    full_free_all(copy);
+    return NULL;
 }
 
 static void sum_node(void *ctx, void *item)
@@ -615,7 +705,9 @@ static bool full_check(const void *full)
     uint64_t bytes = 0;
     for (uint32_t i = 0; i < s->members.buckets; i++)
         table_bucket_each(&s->members, i, sum_node, &bytes);
-    return bytes == s->node_bytes && table_check(&s->members, node_member, node_hash);
+    return bytes == s->node_bytes && table_check(&s->members, node_member, node_hash) &&
+           (s->times == NULL ||
+            (value_check(s->times) && hash_times(s->times) == hash_len(s->times)));
 }
 
 static void *move_node(void *full, void *node)

@@ -25,6 +25,13 @@ int set_add(struct record **r, struct bytes member);
 /* Returns true if the member existed. If the set becomes empty, the caller must delete it. */
 bool set_remove(struct record **r, struct bytes member);
 
+/* ---- TTLs of members, as hash.h describes them for fields. A set that gets one becomes a table. */
+int64_t set_time(const struct record *r, struct bytes member);
+MUST_CHECK bool set_try_set_time(struct record **r, struct bytes member, int64_t time_ms);
+uint64_t set_drop_due(struct record *r, int64_t now_ms, uint64_t max);
+/* Returns a hash whose fields are the members that have a TTL. The set must have RECORD_TIMED. */
+const struct record *set_times(const struct record *r);
+
 struct set_iter { /* Any change of the set invalidates an iterator. */
     const struct record *record;
     uint64_t at; /* The index in an intset, or the offset in a listpack. */

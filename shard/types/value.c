@@ -10,6 +10,7 @@
 #include "shard/types/set.h"
 #include "shard/types/str.h"
 #include "shard/types/stream.h"
+#include "shard/types/timed.h"
 #include "shard/types/types_priv.h"
 #include "shard/types/value_walk.h"
 #include "shard/types/zset.h"
@@ -170,7 +171,7 @@ struct record *value_try_copy(const struct record *r, struct bytes key)
         }
         record_out(copy)->due_ms = record_out(r)->due_ms;
     }
-    copy->flags |= r->flags & RECORD_TIMED;
+    copy->flags |= r->flags & (RECORD_TIMED | RECORD_BLESSED);
     memcpy(copy->lru, r->lru, sizeof copy->lru);
     return copy;
 }
@@ -253,6 +254,17 @@ static uint64_t digest_list(const struct record *r)
     return h;
 }
 
+static uint64_t digest_times(const struct record *r)
+{
+    uint64_t sum = 0;
+    struct hash_times_iter it;
+    struct bytes name;
+    int64_t time_ms;
+    for (timed_start(r, &it); hash_times_next(&it, &name, &time_ms);)
+        sum += mix(mix_bytes(4, name), (uint64_t)time_ms);
+    return sum;
+}
+
 static uint64_t digest_set(const struct record *r)
 {
     uint64_t sum = 0;
@@ -262,7 +274,7 @@ static uint64_t digest_set(const struct record *r)
     set_iter_start(r, &it);
     while (set_iter_next(&it, tmp, &member))
         sum += mix_bytes(1, member);
-    return sum;
+    return sum + digest_times(r);
 }
 
 static uint64_t digest_hash(const struct record *r)
@@ -274,12 +286,7 @@ static uint64_t digest_hash(const struct record *r)
     hash_iter_start(r, &it);
     while (hash_iter_next(&it, tmp_f, tmp_v, &field, &value))
         sum += mix_bytes(mix_bytes(2, field), value);
-    struct hash_times_iter times;
-    int64_t time_ms;
-    hash_times_start(r, &times);
-    while (hash_times_next(&times, &field, &time_ms))
-        sum += mix(mix_bytes(4, field), (uint64_t)time_ms);
-    return sum;
+    return sum + digest_times(r);
 }
 
 static uint64_t digest_zset(const struct record *r)

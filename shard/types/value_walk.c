@@ -83,7 +83,7 @@ bool value_walk_fits(const struct record *r)
         return engine_value_walk(engine_value_of(r)) == NULL && value_len(r) > 0 &&
                value_bytes(r) > ENGINE_PIECE_BYTES;
     if (t == NULL || t->count < VALUE_WALK_LEN_MIN || (t->flags & TABLE_WATCHED)) return false;
-    return record_type(r) != VALUE_HASH || hash_times(r) == 0;
+    return !(r->flags & RECORD_TIMED);
 }
 
 void value_walk_begin(struct value_walk *w, const struct record *r)

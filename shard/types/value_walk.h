@@ -36,8 +36,8 @@ static inline bool value_walk_is_engine(const struct value_walk *w)
 {
     return w->type >= ENGINE_TYPE_FIRST;
 }
-/* Returns true if the value can be walked. Lists, streams, strings, small values and hashes with
- * field TTLs cannot. */
+/* Returns true if the value can be walked. Lists, streams, strings, small values and those whose
+ * elements have TTLs cannot. */
 bool value_walk_fits(const struct record *r);
 void value_walk_begin(struct value_walk *w, const struct record *r);
 /* Returns true if there is more to do. */

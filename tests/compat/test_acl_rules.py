@@ -139,7 +139,6 @@ root ACL LOG RESET
 root ACL LOG
 root ACL SAVE
 root ACL LOAD
-root ACL HELP
 root ACL NOSUCH
 root CONFIG SET requirepass word
 @eve ACL WHOAMI

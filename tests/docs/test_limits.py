@@ -36,7 +36,6 @@ REQUESTS = {
     "Redis's BACKUP commands": ("client", [("BACKUP", "START")], "unknown command"),
     "SCRIPT DEBUG": ("client", [("SCRIPT", "DEBUG", "YES")], "not available"),
     "DEBUG RELOAD NOSAVE": ("client", [("DEBUG", "RELOAD", "NOSAVE")], "loaded at a start only"),
-    "ACL roles": ("client", [("ACL", "SETROLE", "reader", "+@read")], "unknown subcommand"),
     "A search in a script": ("client", [("EVAL", "return redis.call(unpack(ARGV))", 0, *SEARCH)], "cannot be used in scripts"),
     "In a cluster, a search in a MULTI that uses keys of other nodes":
         ("one_address", [("MULTI",), ("SET", FAR, 1), SEARCH, ("EXEC",)], "cannot hold searches"),

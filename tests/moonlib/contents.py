@@ -1,5 +1,5 @@
 """Reads all data of a server through the protocol, in the form of the samples' expected.json: DB/KEY → {type, expires, value}, plus
-`field-expires` for hashes with field TTLs. Each byte becomes one Latin-1 character."""
+`field-expires` for hashes and sets whose elements have TTLs, and `blessed` for keys that BLESS protects. Each byte becomes one Latin-1 character."""
 from moonlib.resp import ReplyError
 
 READS = {
@@ -49,11 +49,12 @@ def pairs_of(flat):
     return {text(name): value for name, value in zip(flat[::2], flat[1::2])}
 
 
-def times_of_fields(client, key, pairs):
-    """Returns the expiry times of a hash's fields, or {} if the server does not support them."""
-    fields = [field.encode("latin-1") for field, _ in pairs]
-    (times,) = client.pipeline([("HPEXPIRETIME", key, "FIELDS", len(fields), *fields)])
-    return {} if isinstance(times, ReplyError) else {field: time for (field, _), time in zip(pairs, times) if time >= 0}
+def times_of_elements(client, kind, key, value):
+    """Returns the expiry times of a hash's fields or a set's members, or {} if the server does not support them."""
+    names = value if kind == "set" else [field for field, _ in value]
+    command, word = ("SPEXPIRETIME", "MEMBERS") if kind == "set" else ("HPEXPIRETIME", "FIELDS")
+    (times,) = client.pipeline([(command, key, word, len(names), *(name.encode("latin-1") for name in names))])
+    return {} if isinstance(times, ReplyError) else {name: time for name, time in zip(names, times) if time >= 0}
 
 
 def contents(client, databases=16):
@@ -64,11 +65,14 @@ def contents(client, databases=16):
         kinds = [kind.decode() for kind in client.pipeline([("TYPE", key) for key in keys])]
         times = client.pipeline([("PEXPIRETIME", key) for key in keys])
         held = client.pipeline([read_of(kind, key) for key, kind in zip(keys, kinds)])
-        for key, kind, time, value in zip(keys, kinds, times, held):
+        blessings = client.pipeline([("BLESS", "GET", key) for key in keys])
+        for key, kind, time, value, blessing in zip(keys, kinds, times, held, blessings):
             entry = found[f"{db}/{text(key)}"] = {"type": kind, "expires": time, "value": shaped(kind, value)}
             if kind == "stream":
                 entry["value"] = stream(client, key)
-            if kind == "hash" and (timed := times_of_fields(client, key, entry["value"])):
+            if blessing == [b"NO-EVICT"]:
+                entry["blessed"] = True
+            if kind in ("hash", "set") and (timed := times_of_elements(client, kind, key, entry["value"])):
                 entry["field-expires"] = timed
     client.call("SELECT", 0)
     for library in client.call("FUNCTION", "LIST", "WITHCODE"):

@@ -203,6 +203,8 @@ def moon_writes(i):
             ("TDIGEST.ADD", f"digest:{n}", i % 101), ("TS.ADD", f"{{series:{n}}}", i * 10 + 1, i, "ON_DUPLICATE", "SUM"),
             ("FT.SUGADD", f"hints:{n}", f"word{i % 7}", 1, "INCR"), ("GEOADD", f"places:{n}", i % 90, i % 80, i % 29), ("SETBIT", f"bits:{n}", i % 999, 1),
             ("XREADGROUP", "GROUP", "g", "me", "COUNT", 1, "STREAMS", f"log:{n}", ">"), ("SADD", f"tags:{n}", f"t{i % 11}"),
+            ("SPEXPIREAT", f"tags:{n}", 4_000_000_000_000 + i, "MEMBERS", 1, f"t{i % 7}"), ("SPERSIST", f"tags:{n}", "MEMBERS", 1, f"t{i % 3}"),
+            ("BLESS", "CLEAR" if i % 3 == 0 else "SET", f"{('tags', 'json', 'bits')[i % 4 % 3]}:{n}", "NO-EVICT"),
             # Unlike those of XREADGROUP, XAUTOCLAIM's change events carry the delivery times.
             ("XAUTOCLAIM", f"log:{n}", "g", "you", 0, 0, "COUNT", 1000, "JUSTID")]
 

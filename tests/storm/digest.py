@@ -96,7 +96,7 @@ def as_captured(found):
 
 
 def as_redis_holds(found):
-    """Keeps what Redis 7.0 can hold: no engine values, no JavaScript, no field TTLs and no XNACK (docs/operating/psync.md)."""
+    """Keeps what Redis 7.0 can hold: no engine values, no JavaScript, no TTLs of elements, no BLESS and no XNACK (docs/operating/psync.md)."""
     def stream(value):
         there = {entry[0] for entry in value["entries"]}
         groups = {name: {**group, "consumers": [consumer for consumer in group["consumers"] if consumer],
@@ -107,7 +107,7 @@ def as_redis_holds(found):
         if not isinstance(entry, dict):
             return entry
         value = stream(entry["value"]) if entry["type"] == "stream" else entry["value"]
-        return {**entry, "value": value, "field-expires": None}
+        return {**entry, "value": value, "field-expires": None, "blessed": None}
     def is_held(entry):
         return entry["type"] in READS if isinstance(entry, dict) else not str(entry).startswith("#!javascript")
     return {name: own(entry) for name, entry in keys_only(found).items() if is_held(entry)}

@@ -8,7 +8,7 @@ import subprocess
 import pytest
 
 from grammar import MEMBERS
-from moonlib.contents import READS, pairs_of, shaped, stream, text, times_of_fields
+from moonlib.contents import READS, pairs_of, shaped, stream, text, times_of_elements
 from moonlib.resp import ReplyError
 from moonlib.server import ROOT, start
 
@@ -119,6 +119,6 @@ def values(client):
         held = read_together(client, {key: READERS[kind](key) if kind in READERS else plain(kind, key) for key, kind in kinds.items() if kind != "stream"})
         for (key, kind), expires in zip(kinds.items(), facts[1::2]):
             value = stream(client, key) if kind == "stream" else held[key]
-            times = times_of_fields(client, key, value) if kind == "hash" else {}
+            times = times_of_elements(client, kind, key, value) if kind in ("hash", "set") else {}
             found[f"{db}/{text(key)}"] = {"type": kind, "expires": expires, "value": value, "field-expires": times}
     return found

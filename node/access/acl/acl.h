@@ -81,6 +81,29 @@ void acl_reset_denials(void);
  * reply before it is closed. */
 void acl_review(struct worker *w, bool (*is_asker)(const struct conn *c));
 
+/* ---- Roles are stored among the users. A blank in front of their names, which no user's name can
+ * have, tells them apart and sorts them first. */
+
+#define USER_NAME_MAX 512u
+static inline bool acl_is_role(struct bytes name)
+{
+    return name.len > 0 && name.data[0] == ' ';
+}
+struct acl_role_name {
+    char text[USER_NAME_MAX + 2];
+};
+/* Returns the stored name of a role. One that is too long stays so. */
+struct bytes acl_role_name(struct bytes role, struct acl_role_name *storage);
+/* Returns why a command may not give a user this name, or NULL. */
+const char *acl_refuse_user_name(struct bytes name);
+/* Returns true if the role is in a list like that of `role=`. */
+bool acl_lists_role(struct bytes roles, struct bytes role);
+#define ACL_NO_ROLE "The role '%.*s' does not exist: create it with ACL SETROLE"
+#define ACL_ROLE_IN_USE                                                                            \
+    "The role '%.*s' is held by the user '%.*s': take it away with ACL SETUSER first"
+/* The rules that take all rights from a role, which has no `reset`. */
+#define ACL_ROLE_RESET "resetkeys resetchannels alldbs -@all clearselectors"
+
 /* ---- users as lists of strings ("words"), for the cluster's catalog (share.c). A function with
  * `why` writes its error there and returns false. */
 
@@ -121,7 +144,7 @@ struct acl_opts {
 };
 extern struct acl_opts acl_opts;
 
-/* Stores the words after "user" of a configuration line. acl_validate_lines() validates them once
+/* Stores the words of a "user" or "role" line of the configuration. acl_validate_lines() validates them once
  * all settings are known. */
 void acl_take_line(const struct bytes *words, int n, const char *where);
 void acl_validate_lines(struct buf *reasons);

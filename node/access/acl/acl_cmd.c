@@ -11,6 +11,7 @@
 #include "node/requests/dispatch/block.h"
 #include "node/requests/dispatch/dispatch.h"
 #include "node/requests/pubsub/subscribers.h"
+#include "shard/resp/fields.h"
 
 #define GENPASS_BITS_MAX 4096
 
@@ -154,15 +155,21 @@ static void reply_why(struct call *c, struct buf *why)
     reply_errorf(c->reply, "ERR %.*s", (int)why->len, (const char *)why->data);
 }
 
-/* ---- SETUSER, DELUSER */
+/* ---- SETUSER, DELUSER, SETROLE, DELROLE */
 
-static void set_user(struct call *c, struct buf *why)
+static const struct acl_user *find_user(struct bytes name)
 {
-    const struct acl_user *old = users__find(&acl__users, c->argv[2]);
-    struct acl_user *u = old != NULL ? user__copy(old) : user__new(c->argv[2]);
+    return acl_is_role(name) ? NULL : users__find(&acl__users, name);
+}
+
+static void put_edited(struct call *c, struct bytes name, struct buf *why)
+{
+    const struct acl_user *old = users__find(&acl__users, name);
+    struct acl_user *u = old != NULL ? user__copy(old) : user__new(name);
     bool put = false;
-    if (user__apply_all(u, c->argv + 3, c->argc - 3, "ACL SETUSER modifier", why) &&
-        acl__can_keep(u, why)) {
+    if (user__apply_all(u, c->argv + 3, c->argc - 3,
+                        user_is_role(u) ? "ACL SETROLE modifier" : "ACL SETUSER modifier", why) &&
+        user__has_known_roles(u, &acl__users, why) && acl__can_keep(u, why)) {
         if (!change_begin(c)) {
             user__free(u);
             return;
@@ -173,23 +180,64 @@ static void set_user(struct call *c, struct buf *why)
         if (!put) buf_addf(why, "too many users");
     }
     if (put)
-        review_and_reply(c, -1, acl__keep(c->argv + 2, 1));
+        review_and_reply(c, -1, acl__keep(&name, 1));
     else
         user__free(u);
 }
 
-static void run_setuser(struct call *c)
+static void edit(struct call *c, struct bytes name, const char *error)
 {
     struct buf why;
-    const char *error = user__refuse_name(c->argv[2]);
     if (error != NULL) {
         reply_errorf(c->reply, "ERR %s", error);
         return;
     }
     buf_init(&why, MEM_EXEC);
-    set_user(c, &why);
+    put_edited(c, name, &why);
     if (why.len > 0) reply_why(c, &why);
     buf_free(&why);
+}
+
+static void run_setuser(struct call *c)
+{
+    edit(c, c->argv[2], acl_refuse_user_name(c->argv[2]));
+}
+
+static void run_setrole(struct call *c)
+{
+    struct acl_role_name storage;
+    struct bytes name = acl_role_name(c->argv[2], &storage);
+    edit(c, name, user__refuse_name(name));
+}
+
+/* Returns the first user from *at on who has the role, or NULL. */
+static const struct acl_user *next_holder(struct bytes role, uint32_t *at)
+{
+    while (*at < acl__users.count)
+        if (acl_lists_role(buf_bytes(&acl__users.at[(*at)++]->roles), role))
+            return acl__users.at[*at - 1];
+    return NULL;
+}
+
+static void run_delrole(struct call *c)
+{
+    struct acl_role_name storage;
+    int64_t removed = 0;
+    bool is_kept = true;
+    for (uint32_t i = 2; i < c->argc; i++) {
+        const struct acl_user *u = next_holder(c->argv[i], &(uint32_t){0});
+        if (u == NULL) continue;
+        reply_errorf(c->reply, "ERR " ACL_ROLE_IN_USE, (int)c->argv[i].len,
+                     (const char *)c->argv[i].data, (int)u->name_len, u->name);
+        return;
+    }
+    if (!change_begin(c)) return;
+    for (uint32_t i = 2; i < c->argc; i++)
+        removed += acl__remove(acl_role_name(c->argv[i], &storage));
+    barrier_end();
+    for (uint32_t i = 2; removed > 0 && i < c->argc; i++)
+        is_kept &= acl__keep((struct bytes[]){acl_role_name(c->argv[i], &storage)}, 1);
+    review_and_reply(c, removed, is_kept);
 }
 
 static void run_deluser(struct call *c)
@@ -202,7 +250,7 @@ static void run_deluser(struct call *c)
     }
     if (!change_begin(c)) return;
     for (uint32_t i = 2; i < c->argc; i++)
-        removed += acl__remove(c->argv[i]);
+        removed += !acl_is_role(c->argv[i]) && acl__remove(c->argv[i]);
     barrier_end();
     review_and_reply(c, removed, removed == 0 || acl__keep(c->argv + 2, c->argc - 2));
 }
@@ -259,12 +307,13 @@ static void reply_printed(struct reply *r, const char *name, const struct acl_ri
     buf_free(&text);
 }
 
-static void reply_rights(struct reply *r, const struct acl_rights *rights)
+/* A user's databases are left out if all are allowed, as in Redis. A role's never are, as in Valkey. */
+static void reply_rights(struct reply *r, const struct acl_rights *rights, bool is_role)
 {
     reply_printed(r, "commands", rights, rights__print_commands);
     reply_printed(r, "keys", rights, rights__print_keys);
     reply_printed(r, "channels", rights, rights__print_channels);
-    if (!rights__may_all_databases(rights))
+    if (is_role || !rights__may_all_databases(rights))
         reply_printed(r, "databases", rights, rights__print_databases);
 }
 
@@ -281,23 +330,54 @@ static void reply_passwords(struct reply *r, const struct acl_user *u)
 static void reply_selectors(struct reply *r, const struct acl_user *u)
 {
     int64_t n = 0;
-    for (const struct acl_rights *s = u->rights.next; s != NULL; s = s->next)
+    for (const struct acl_rights *s = &u->rights; (s = rights__next_own(s)) != NULL;)
         n++;
     reply_array(r, n);
-    for (const struct acl_rights *s = u->rights.next; s != NULL; s = s->next) {
-        reply_map(r, 3 + !rights__may_all_databases(s));
-        reply_rights(r, s);
+    for (const struct acl_rights *s = &u->rights; (s = rights__next_own(s)) != NULL;) {
+        reply_map(r, 3 + (user_is_role(u) || !rights__may_all_databases(s)));
+        reply_rights(r, s, user_is_role(u));
     }
+}
+
+static void reply_roles(struct reply *r, struct bytes roles)
+{
+    int64_t n = 0;
+    reply_bulk_text(r, "roles");
+    struct reply_later list = reply_later(r, '*');
+    for (; roles.len > 0; n++)
+        reply_bulk(r, fields_cut(&roles, ','));
+    reply_later_done(r, list, n);
+}
+
+static void run_getrole(struct call *c)
+{
+    struct acl_role_name storage;
+    const struct acl_user *u, *role = users__find(&acl__users, acl_role_name(c->argv[2], &storage));
+    int64_t n = 0;
+    if (role == NULL) {
+        reply_null(c->reply);
+        return;
+    }
+    reply_map(c->reply, 6);
+    reply_rights(c->reply, &role->rights, true);
+    reply_bulk_text(c->reply, "selectors");
+    reply_selectors(c->reply, role);
+    reply_bulk_text(c->reply, "users");
+    struct reply_later list = reply_later(c->reply, '*');
+    for (uint32_t at = 0; (u = next_holder(c->argv[2], &at)) != NULL; n++)
+        reply_bulk(c->reply, user_name(u));
+    reply_later_done(c->reply, list, n);
 }
 
 static void run_getuser(struct call *c)
 {
-    const struct acl_user *u = users__find(&acl__users, c->argv[2]);
+    const struct acl_user *u = find_user(c->argv[2]);
     if (u == NULL) {
         reply_null(c->reply);
         return;
     }
-    reply_map(c->reply, 6 + (u->workspace.len > 0) + !rights__may_all_databases(&u->rights));
+    reply_map(c->reply, 6 + (u->roles.len > 0) + (u->workspace.len > 0) +
+                            !rights__may_all_databases(&u->rights));
     reply_bulk_text(c->reply, "flags");
     reply_set(c->reply, 2 + u->no_password);
     reply_bulk_text(c->reply, u->on ? "on" : "off");
@@ -305,9 +385,10 @@ static void run_getuser(struct call *c)
     reply_bulk_text(c->reply, u->skip_sanitize ? "skip-sanitize-payload" : "sanitize-payload");
     reply_bulk_text(c->reply, "passwords");
     reply_passwords(c->reply, u);
-    reply_rights(c->reply, &u->rights);
+    reply_rights(c->reply, &u->rights, false);
     reply_bulk_text(c->reply, "selectors");
     reply_selectors(c->reply, u);
+    if (u->roles.len > 0) reply_roles(c->reply, buf_bytes(&u->roles));
     if (u->workspace.len == 0) return;
     char id[SCOPE_ID_TEXT];
     reply_bulk_text(c->reply, "workspace");
@@ -327,11 +408,26 @@ static void run_list(struct call *c)
     buf_free(&line);
 }
 
+static void reply_names(struct reply *r, bool of_roles)
+{
+    int64_t n = 0;
+    struct reply_later list = reply_later(r, '*');
+    for (uint32_t i = 0; i < acl__users.count; i++) {
+        if (user_is_role(acl__users.at[i]) != of_roles) continue;
+        reply_bulk_text(r, acl__users.at[i]->name + of_roles);
+        n++;
+    }
+    reply_later_done(r, list, n);
+}
+
 static void run_users(struct call *c)
 {
-    reply_array(c->reply, acl__users.count);
-    for (uint32_t i = 0; i < acl__users.count; i++)
-        reply_bulk(c->reply, user_name(acl__users.at[i]));
+    reply_names(c->reply, false);
+}
+
+static void run_roles(struct call *c)
+{
+    reply_names(c->reply, true);
 }
 
 static void run_whoami(struct call *c)
@@ -441,7 +537,7 @@ static void reply_verdict(struct call *c, const struct acl_user *u, const struct
 
 static void run_dryrun(struct call *c)
 {
-    const struct acl_user *u = users__find(&acl__users, c->argv[2]);
+    const struct acl_user *u = find_user(c->argv[2]);
     if (u == NULL) {
         reply_errorf(c->reply, "ERR User '%.*s' not found",
                      (int)(c->argv[2].len < 128 ? c->argv[2].len : 128),
@@ -475,11 +571,15 @@ static void run_help(struct call *c)
         "CAT [<category>]",
         "    List all commands that belong to <category>, or all command categories",
         "    when no category is specified.",
+        "DELROLE <rolename> [<rolename> ...]",
+        "    Delete roles that no user holds.",
         "DELUSER <username> [<username> ...]",
         "    Delete a list of users.",
         "DRYRUN <username> <command> [<arg> ...]",
         ("    Returns whether the user can execute the given command without executing the "
          "command."),
+        "GETROLE <rolename>",
+        "    Get the role's rules and users.",
         "GETUSER <username>",
         "    Get the user's details.",
         "GENPASS [<bits>]",
@@ -491,8 +591,12 @@ static void run_help(struct call *c)
         "    Reload users from the ACL file.",
         "LOG [<count> | RESET]",
         "    Show the ACL log entries.",
+        "ROLES",
+        "    List the names of all roles.",
         "SAVE",
         "    Save the current config to the ACL file.",
+        "SETROLE <rolename> [<rule> ...]",
+        "    Create or modify a role, which a user takes with role=<rolename>.",
         "SETUSER <username> <attribute> [<attribute> ...]",
         "    Create or modify a user with the specified attributes.",
         "USERS",
@@ -515,12 +619,16 @@ static void run_help(struct call *c)
 static const struct cmd_spec subs[] = {
     {.name = "CAT", .run_conn = run_cat, .arity = -2, ANYBODY, .since = "6.0.0", .complexity = "O(1) since the categories and commands are a fixed set.", .preset = PRESET_ADMIN,
      .summary = "Lists the categories of commands, or the commands of one.", .syntax = "[category]"},
+    {.name = "DELROLE", .run_conn = run_delrole, .arity = -3, ADMIN, .since = "9.2.0", .complexity = "O(N), N the number of users", .preset = PRESET_ADMIN,
+     .summary = "Deletes roles that no user holds.", .syntax = "rolename [rolename ...]", EVERY_NODE},
     {.name = "DELUSER", .run_conn = run_deluser, .arity = -3, ADMIN, .since = "6.0.0", .complexity = "O(N), N the number of connections", .preset = PRESET_ADMIN, .secrets = {.from = 2},
      .summary = "Deletes users and closes their connections.", .syntax = "username [username ...]", EVERY_NODE},
     {.name = "DRYRUN", .run_conn = run_dryrun, .arity = -4, ADMIN, .since = "7.0.0", .complexity = "O(1)", .preset = PRESET_ADMIN, .secrets = {.from = 3, .command = true},
      .summary = "Tells whether a user may run a command, without running it.", .syntax = "username command [arg [arg ...]]"},
     {.name = "GENPASS", .run_conn = run_genpass, .arity = -2, ANYBODY, .since = "6.0.0", .complexity = "O(1)", .preset = PRESET_ADMIN,
      .summary = "Returns a random password.", .syntax = "[bits]"},
+    {.name = "GETROLE", .run_conn = run_getrole, .arity = 3, ADMIN, .since = "9.2.0", .complexity = "O(N), N the number of users", .preset = PRESET_ADMIN,
+     .summary = "Returns the rules of a role, and its users.", .syntax = "rolename"},
     {.name = "GETUSER", .run_conn = run_getuser, .arity = 3, ADMIN, .since = "6.0.0", .complexity = "O(N), N the number of rules of the user", .preset = PRESET_ADMIN, .secrets = {.from = 2},
      .summary = "Returns the rules of a user.", .syntax = "username",
      .history = "6.2.0:Added Pub/Sub channel patterns.\n7.0.0:Added selectors and changed the format of key and channel patterns from a list to their rule representation."},
@@ -533,8 +641,12 @@ static const struct cmd_spec subs[] = {
     {.name = "LOG", .run_conn = run_log, .arity = -2, ADMIN, .since = "6.0.0", .complexity = "O(N), N the number of entries shown", .preset = PRESET_ADMIN,
      .summary = "Lists recent refusals, or clears that list.", .syntax = "[count | RESET]",
      .history = "7.2.0:Added entry ID, timestamp created, and timestamp last updated."},
+    {.name = "ROLES", .run_conn = run_roles, .arity = 2, ADMIN, .since = "9.2.0", .complexity = "O(N), N the number of users", .preset = PRESET_ADMIN,
+     .summary = "Returns the names of all roles.", .syntax = ""},
     {.name = "SAVE", .run_conn = run_save, .arity = 2, ADMIN, .since = "6.0.0", .complexity = "O(N), N the number of users", .preset = PRESET_ADMIN,
      .summary = "Writes the users into their file.", .syntax = "", EVERY_NODE},
+    {.name = "SETROLE", .run_conn = run_setrole, .arity = -3, ADMIN, .since = "9.2.0", .complexity = "O(N), N the number of users", .preset = PRESET_ADMIN,
+     .summary = "Creates a role, or changes its rules for all its users at once.", .syntax = "rolename [rule [rule ...]]", .secrets = {.from = 3}, EVERY_NODE},
     {.name = "SETUSER", .run_conn = run_setuser, .arity = -3, ADMIN, .since = "6.0.0", .complexity = "O(N), N the number of rules given, and of connections", .preset = PRESET_ADMIN, .secrets = {.from = 2},
      .summary = "Creates a user, or changes its rules.", .syntax = "username [rule [rule ...]]", EVERY_NODE,
      .history = "6.2.0:Added Pub/Sub channel patterns.\n7.0.0:Added selectors and key based permissions."},

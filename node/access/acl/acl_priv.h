@@ -33,7 +33,9 @@ enum acl_list { RIGHTS_COMMANDS, RIGHTS_FIRST_ARGS, RIGHTS_RULES, RIGHTS_KEYS, R
 #define RIGHTS_LISTS (RIGHTS_CHANNELS + 1)
 enum { KEY_MAY_READ = 1, KEY_MAY_WRITE = 2, KEY_MAY_ALL = 3 };
 struct acl_rights {
-    struct acl_rights *next; /* The next selector. */
+    struct acl_rights
+        *next; /* The next selector. Copies of the rights of a user's roles come last. */
+    bool is_of_role;
     bool all_keys, all_channels;
     /* One bit for each database that may not be used. */
     uint64_t barred_databases[DATABASES_MAX / 64];
@@ -45,6 +47,11 @@ struct acl_rights {
      * - KEYS holds patterns tagged with KEY_MAY_* bits, and CHANNELS holds plain patterns. */
     struct buf list[RIGHTS_LISTS];
 };
+/* Returns the next selector that is not a copy from a role, or NULL. */
+static inline const struct acl_rights *rights__next_own(const struct acl_rights *r)
+{
+    return r->next != NULL && !r->next->is_of_role ? r->next : NULL;
+}
 void rights__init(struct acl_rights *r);
 void rights__free(struct acl_rights *r);
 void rights__copy(struct acl_rights *to, const struct acl_rights *from);
@@ -88,15 +95,16 @@ void rights__print_databases(const struct acl_rights *r, struct buf *out);
  * a request and of adding a rule, both of which scan the rules. It also limits the words on a
  * line of a file. */
 #define USER_RULES_MAX 2048u
-#define USER_NAME_MAX 512u
 #define PASSWORD_MAX BULK_UNAUTH_MAX
 
+/* A role is kept like a user who is off, under its name with a blank in front (acl_is_role()). */
 struct acl_user {
     uint16_t id;
     bool on, no_password, skip_sanitize;
     uint32_t kept_epoch;    /* Equals acl__kept_epoch if the file `users` is to hold this user. */
     struct scope workspace; /* The workspace that the user's connections are bound to, if any. */
     struct buf passwords;   /* A list of password hashes in hex. */
+    struct buf roles;       /* The names of the user's roles, with commas between them. */
     struct acl_rights rights;
     size_t name_len;
     char name[]; /* NUL-terminated. */
@@ -109,8 +117,13 @@ const char *user__apply(struct acl_user *u, struct bytes rule);
  * *why_out has the error, in which `where` names the source. */
 bool user__apply_all(struct acl_user *u, const struct bytes *words, uint32_t n, const char *where,
                      struct buf *why_out);
-/* Returns why the name is invalid, or NULL. */
+/* Returns why the name of a user, or of a role with its blank, is invalid, or NULL. */
 const char *user__refuse_name(struct bytes name);
+/* Replaces the copies of the roles' rights. A role that `all` lacks gives none. */
+struct acl_users;
+void user__follow_roles(struct acl_user *u, const struct acl_users *all);
+/* Returns false, with the reason in *why, if the user has a role that `all` lacks. */
+bool user__has_known_roles(const struct acl_user *u, const struct acl_users *all, struct buf *why);
 bool user__may_log_in_by_hash(const struct acl_user *u, const char *sum);
 /* Remembers the password for authenticating on the cluster bus, if the user may run CLUSTER MEET
  * (share.c). */
@@ -118,11 +131,16 @@ void user__note_password(const struct acl_user *u, struct bytes password);
 bool user__may_log_in(const struct acl_user *u, struct bytes password);
 /* Prints "on ...", without the selectors. */
 void user__print_own(const struct acl_user *u, struct buf *out);
-/* Prints "user name on ...", with the selectors. */
+/* Prints "user name on ..." or "role name ...", with the selectors. */
 void user__print(const struct acl_user *u, struct buf *out);
 static inline struct bytes user_name(const struct acl_user *u)
 {
     return bytes_view(u->name, u->name_len);
+}
+
+static inline bool user_is_role(const struct acl_user *u)
+{
+    return acl_is_role(user_name(u));
 }
 
 /* ---- users.c: sets of users */

@@ -39,6 +39,10 @@ bool rights__may_all_databases(const struct acl_rights *r)
 void rights__print_databases(const struct acl_rights *r, struct buf *out)
 {
     size_t start = out->len;
+    if (rights__may_all_databases(r)) {
+        buf_addf(out, "alldbs");
+        return;
+    }
     for (uint32_t db = 0; db < DATABASES_MAX; db++)
         if (!is_barred(r, db)) buf_addf(out, "%s%u", out->len == start ? "db=" : ",", db);
 }

@@ -92,27 +92,43 @@ void acl_password_changed(void)
 
 /* ---- Parsing the "user" lines of the configuration */
 
-/* Adds a user from the words after "user". On false, *why has the error. */
+static bool is_entry(const struct bytes *words, uint32_t n)
+{
+    return n >= 2 && (bytes_is(words[0], "user") || bytes_is(words[0], "role"));
+}
+
+/* Adds a user or role from the words of its line. On false, *why has the error. */
 static bool take_user(struct acl_users *to, const struct bytes *words, uint32_t n,
                       const char *where, struct buf *why)
 {
-    const char *error = user__refuse_name(words[0]);
+    struct acl_role_name storage;
+    bool is_role = bytes_is(words[0], "role");
+    struct bytes name = is_role ? acl_role_name(words[1], &storage) : words[1];
+    const char *error = is_role ? user__refuse_name(name) : acl_refuse_user_name(name);
     if (error != NULL) {
         buf_addf(why, "%s", error);
         return false;
     }
-    if (users__find(to, words[0]) != NULL) {
-        buf_addf(why, "Duplicate user '%.*s' found", (int)words[0].len,
-                 (const char *)words[0].data);
+    if (users__find(to, name) != NULL) {
+        buf_addf(why, "Duplicate %s '%.*s' found", is_role ? "role" : "user", (int)words[1].len,
+                 (const char *)words[1].data);
         return false;
     }
-    struct acl_user *u = user__new(words[0]);
-    if (user__apply_all(u, words + 1, n - 1, where, why)) {
+    struct acl_user *u = user__new(name);
+    if (user__apply_all(u, words + 2, n - 2, where, why)) {
         if (users__put(to, u)) return true;
         buf_addf(why, "too many users");
     }
     user__free(u);
     return false;
+}
+
+/* A line may name a role that a later one defines, so this is checked at the end. */
+static void check_roles(const struct acl_users *all, struct buf *why)
+{
+    for (uint32_t i = 0; i < all->count && why->len == 0; i++)
+        if (!user__has_known_roles(all->at[i], all, why))
+            buf_addf(why, ", or with a 'role' line. The user '%s' needs it. ", all->at[i]->name);
 }
 
 void acl_take_line(const struct bytes *words, int n, const char *where)
@@ -126,17 +142,18 @@ void acl_take_line(const struct bytes *words, int n, const char *where)
         list__add(line, 0, words[i]);
 }
 
-/* Parses one configuration line. `words` is scratch space for WORDS_MAX elements. */
+/* Parses one configuration line. `words` is scratch space for WORDS_MAX + 1 elements. */
 static void check_line(const struct buf *line, struct bytes *words, struct buf *why)
 {
     const struct acl_item *i;
     uint32_t n = 0;
-    for (size_t at = 0; n < WORDS_MAX && (i = list__next(line, &at)) != NULL;)
+    for (size_t at = 0; n <= WORDS_MAX && (i = list__next(line, &at)) != NULL;)
         words[n++] = item_text(i);
     if (acl_opts.file[0] != 0)
         buf_addf(why, "define users either in aclfile or in 'user' lines, not in both");
-    else if (n == 1 || n == WORDS_MAX)
-        buf_addf(why, "'user' wants a name, and at most %u rules", USER_RULES_MAX);
+    else if (n == 2 || n > WORDS_MAX)
+        buf_addf(why, "'%.*s' wants a name, and at most %u rules", (int)words[1].len,
+                 (const char *)words[1].data, USER_RULES_MAX);
     else
         (void)take_user(&lines, words + 1, n - 1, "rule", why);
 }
@@ -144,7 +161,7 @@ static void check_line(const struct buf *line, struct bytes *words, struct buf *
 void acl_validate_lines(struct buf *reasons)
 {
     struct buf why;
-    struct bytes *words = mem_alloc(MEM_NODE, WORDS_MAX * sizeof *words);
+    struct bytes *words = mem_alloc(MEM_NODE, (WORDS_MAX + 1) * sizeof *words);
     buf_init(&why, MEM_NODE);
     commands_init();
     password_is_private = config__source_of("requirepass") == FROM_ENVIRONMENT;
@@ -159,7 +176,7 @@ void acl_validate_lines(struct buf *reasons)
                                (const char *)why.data);
         buf_free(&taken[i]);
     }
-    mem_free(MEM_NODE, words, WORDS_MAX * sizeof *words);
+    mem_free(MEM_NODE, words, (WORDS_MAX + 1) * sizeof *words);
     mem_free(MEM_NODE, taken, taken_count * sizeof *taken);
     taken = NULL;
     taken_count = 0;
@@ -197,12 +214,12 @@ static void take_file_line(struct acl_users *to, struct bytes line, uint32_t num
     buf_addf(why, "%s:%u", acl_opts.file, number);
     if (n == WORDS_MAX) {
         buf_addf(why, " has too many words. ");
-    } else if (n < 2 || !bytes_is(words[0], "user")) {
+    } else if (!is_entry(words, n)) {
         buf_addf(why, " should start with user keyword followed by the username%s. ",
                  text_file_lookalike(line));
     } else {
         buf_addf(why, ": ");
-        if (take_user(to, words + 1, n - 1, "applying operation", why))
+        if (take_user(to, words, n, "applying operation", why))
             why->len = before;
         else
             buf_addf(why, "%s. ", text_file_lookalike(line));
@@ -214,10 +231,10 @@ struct acl_user *acl__parse_line(struct bytes line, struct buf *why)
     struct bytes *words = mem_alloc(MEM_NODE, WORDS_MAX * sizeof *words);
     struct acl_users one = {.at = NULL};
     uint32_t n = split(line, words);
-    if (n < 2 || n == WORDS_MAX || !bytes_is(words[0], "user"))
+    if (n == WORDS_MAX || !is_entry(words, n))
         buf_addf(why, "a line does not describe a user");
     else
-        (void)take_user(&one, words + 1, n - 1, "rule", why);
+        (void)take_user(&one, words, n, "rule", why);
     struct acl_user *u = one.count > 0 ? one.at[--one.count] : NULL;
     users__free(&one);
     mem_free(MEM_NODE, words, WORDS_MAX * sizeof *words);
@@ -243,6 +260,7 @@ bool acl__read_file(struct acl_users *out, struct buf *why)
     }
     mem_free(MEM_NODE, words, WORDS_MAX * sizeof *words);
     text_file_free(&text);
+    check_roles(out, why);
     if (why->len == 0) return true;
     buf_addf(why, "WARNING: ACL errors detected, no change to the previously active ACL rules was "
                   "performed");
@@ -289,6 +307,7 @@ bool acl_start(void)
         else
             (void)acl__read_file(&lines, &why);
     }
+    check_roles(&lines, &why);
     if (why.len == 0) {
         bool has_default = users__find(&lines, BYTES_LIT("default")) != NULL;
         acl__complete(&lines);

@@ -149,7 +149,10 @@ void acl__keep_up(void)
 
 static void take_line(struct bytes line, bool default_is_configured, struct buf *why)
 {
-    struct bytes rest = line, kind = fields_cut(&rest, ' '), name = fields_cut(&rest, ' ');
+    struct acl_role_name storage;
+    struct bytes rest = line, kind = fields_cut(&rest, ' ');
+    struct bytes name = bytes_is(kind, "gone") ? rest : fields_cut(&rest, ' ');
+    if (bytes_is(kind, "role")) name = acl_role_name(name, &storage);
     const struct acl_user *old = users__find(&acl__users, name);
     bool is_default = old != NULL && old->id == ACL_DEFAULT;
     if (bytes_is(kind, "gone")) {

@@ -17,6 +17,6 @@ static const struct directive rows[] = {
 };
 // clang-format on
 
-CONFIG_SUBJECT(users, .settle = acl_validate_lines, .changed = follow_password, .line_word = "user",
-               .take_line = acl_take_line, .write_lines = acl_write_lines,
-               .rewritten = acl_forget_kept);
+CONFIG_SUBJECT(users, .settle = acl_validate_lines, .changed = follow_password,
+               .line_words = {"user", "role"}, .take_line = acl_take_line,
+               .write_lines = acl_write_lines, .rewritten = acl_forget_kept);

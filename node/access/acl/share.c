@@ -11,7 +11,7 @@ static void report(const struct acl_user *u, acl_visitor *visit, void *ctx)
     struct buf text = {.tag = MEM_NODE}, ends = {.tag = MEM_NODE};
     user__print_own(u, &text);
     buf_add(&ends, &text.len, sizeof text.len);
-    for (const struct acl_rights *r = u->rights.next; r != NULL; r = r->next) {
+    for (const struct acl_rights *r = &u->rights; (r = rights__next_own(r)) != NULL;) {
         buf_add_byte(&text, '(');
         rights__print(r, &text);
         buf_add_byte(&text, ')');
@@ -93,8 +93,10 @@ bool acl_each_user_as_saved(acl_visitor *visit, void *ctx, struct buf *why)
 bool acl_edit_user(const struct acl_edit *edit, acl_visitor *visit, void *ctx, struct buf *why)
 {
     struct acl_user *u = user_of(edit->words, edit->count, why);
-    bool ok = u != NULL &&
-              user__apply_all(u, edit->rules, edit->rules_count, "ACL SETUSER modifier", why);
+    bool ok =
+        u != NULL &&
+        user__apply_all(u, edit->rules, edit->rules_count,
+                        user_is_role(u) ? "ACL SETROLE modifier" : "ACL SETUSER modifier", why);
     if (ok) report(u, visit, ctx);
     user__free(u);
     return ok;

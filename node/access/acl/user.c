@@ -10,6 +10,7 @@
 #define LONG_PASSWORD                                                                              \
     "A password can have at most 16384 bytes, since a client cannot send more before it logs in"
 #define TOO_MANY_RULES "a user has at most %u rules", USER_RULES_MAX
+#define ROLES_BYTES_MAX 4096u
 #define NO_PASSWORD "The password you are trying to remove from the user does not exist"
 
 struct acl_user *user__new(struct bytes name)
@@ -18,19 +19,25 @@ struct acl_user *user__new(struct bytes name)
     u->name_len = name.len;
     if (name.len > 0) memcpy(u->name, name.data, name.len);
     buf_init(&u->passwords, MEM_NODE);
+    buf_init(&u->roles, MEM_NODE);
     rights__init(&u->rights);
     u->rights.all_channels = acl_opts.all_channels != 0;
     return u;
 }
 
-static void clear_selectors(struct acl_user *u)
+static void free_following(struct acl_rights *last)
 {
-    while (u->rights.next != NULL) {
-        struct acl_rights *r = u->rights.next;
-        u->rights.next = r->next;
+    while (last->next != NULL) {
+        struct acl_rights *r = last->next;
+        last->next = r->next;
         rights__free(r);
         mem_free(MEM_NODE, r, sizeof *r);
     }
+}
+
+static void clear_selectors(struct acl_user *u)
+{
+    free_following(&u->rights);
 }
 
 void user__free(struct acl_user *u)
@@ -39,6 +46,7 @@ void user__free(struct acl_user *u)
     clear_selectors(u);
     rights__free(&u->rights);
     buf_free(&u->passwords);
+    buf_free(&u->roles);
     mem_free(MEM_NODE, u, sizeof *u + u->name_len + 1);
 }
 
@@ -56,10 +64,77 @@ struct acl_user *user__copy(const struct acl_user *from)
     memcpy(u, from, sizeof *u + from->name_len + 1);
     buf_init(&u->passwords, MEM_NODE);
     buf_add_bytes(&u->passwords, buf_bytes(&from->passwords));
+    buf_init(&u->roles, MEM_NODE);
+    buf_add_bytes(&u->roles, buf_bytes(&from->roles));
     rights__copy(&u->rights, &from->rights);
-    for (const struct acl_rights *r = from->rights.next; r != NULL; r = r->next)
+    for (const struct acl_rights *r = &from->rights; (r = rights__next_own(r)) != NULL;)
         rights__copy(add_selector(u), r);
     return u;
+}
+
+/* ---- A user's roles */
+
+struct bytes acl_role_name(struct bytes role, struct acl_role_name *storage)
+{
+    size_t len = role.len < sizeof storage->text ? role.len : sizeof storage->text - 1;
+    storage->text[0] = ' ';
+    if (len > 0) memcpy(storage->text + 1, role.data, len);
+    return bytes_view(storage->text, len + 1);
+}
+
+bool acl_lists_role(struct bytes roles, struct bytes role)
+{
+    while (roles.len > 0)
+        if (bytes_equal(fields_cut(&roles, ','), role)) return true;
+    return false;
+}
+
+static const char *apply_roles(struct acl_user *u, struct bytes list)
+{
+    struct acl_role_name storage;
+    u->roles.len = 0;
+    do {
+        struct bytes role = fields_cut(&list, ',');
+        const char *error = user__refuse_name(acl_role_name(role, &storage));
+        if (error != NULL) return error;
+        if (acl_lists_role(buf_bytes(&u->roles), role)) continue;
+        if (u->roles.len > ROLES_BYTES_MAX)
+            return "The names of a user's roles can have 4096 bytes";
+        if (u->roles.len > 0) buf_add_byte(&u->roles, ',');
+        buf_add_bytes(&u->roles, role);
+    } while (list.len > 0);
+    return NULL;
+}
+
+void user__follow_roles(struct acl_user *u, const struct acl_users *all)
+{
+    struct acl_role_name storage;
+    struct acl_rights *last = &u->rights;
+    while (rights__next_own(last) != NULL)
+        last = last->next;
+    free_following(last);
+    for (struct bytes rest = buf_bytes(&u->roles); rest.len > 0;) {
+        const struct acl_user *role =
+            users__find(all, acl_role_name(fields_cut(&rest, ','), &storage));
+        for (const struct acl_rights *r = role != NULL ? &role->rights : NULL; r != NULL;
+             r = r->next) {
+            last = last->next = mem_alloc(MEM_NODE, sizeof *last);
+            rights__copy(last, r);
+            last->is_of_role = true;
+        }
+    }
+}
+
+bool user__has_known_roles(const struct acl_user *u, const struct acl_users *all, struct buf *why)
+{
+    struct acl_role_name storage;
+    for (struct bytes rest = buf_bytes(&u->roles); rest.len > 0;) {
+        struct bytes role = fields_cut(&rest, ',');
+        if (users__find(all, acl_role_name(role, &storage)) != NULL) continue;
+        buf_addf(why, ACL_NO_ROLE, (int)role.len, (const char *)role.data);
+        return false;
+    }
+    return true;
 }
 
 /* ---- A user's passwords */
@@ -145,7 +220,7 @@ static void reset(struct acl_user *u)
     rights__free(&u->rights);
     rights__init(&u->rights);
     u->rights.all_channels = acl_opts.all_channels != 0;
-    u->passwords.len = 0;
+    u->passwords.len = u->roles.len = 0;
     u->workspace.len = 0;
     u->on = u->no_password = u->skip_sanitize = false;
 }
@@ -154,6 +229,8 @@ const char *user__apply(struct acl_user *u, struct bytes rule)
 {
     if (rule.len == 0) return NULL;
     if (rule.data[0] == '(' && rule.data[rule.len - 1] == ')') return apply_selector(u, rule);
+    if (user_is_role(u) && !bytes_is(rule, "clearselectors"))
+        return rights__apply(&u->rights, rule);
     if (strchr("><#!", rule.data[0]) != NULL && rule.data[0] != 0) return apply_password(u, rule);
     if (bytes_is(rule, "on") || bytes_is(rule, "off")) {
         u->on = bytes_is(rule, "on");
@@ -167,6 +244,10 @@ const char *user__apply(struct acl_user *u, struct bytes rule)
     } else if (fields_skip(&rule, "workspace=")) {
         if (!scope_from_id(rule, &u->workspace) || u->workspace.len == 0)
             return "Not the id of a workspace: WS LIST shows them";
+    } else if (fields_skip(&rule, "role=")) {
+        return apply_roles(u, rule);
+    } else if (bytes_is(rule, "resetroles")) {
+        u->roles.len = 0;
     } else if (bytes_is(rule, "clearselectors")) {
         clear_selectors(u);
     } else if (bytes_is(rule, "reset")) {
@@ -248,6 +329,10 @@ bool user__apply_all(struct acl_user *u, const struct bytes *words, uint32_t n, 
 void user__print_own(const struct acl_user *u, struct buf *out)
 {
     const struct acl_item *i;
+    if (user_is_role(u)) {
+        rights__print(&u->rights, out);
+        return;
+    }
     buf_addf(out, "%s%s %s", u->on ? "on" : "off", u->no_password ? " nopass" : "",
              u->skip_sanitize ? "skip-sanitize-payload" : "sanitize-payload");
     for (size_t at = 0; (i = list__next(&u->passwords, &at)) != NULL;) {
@@ -259,26 +344,39 @@ void user__print_own(const struct acl_user *u, struct buf *out)
         buf_add_bytes(out, BYTES_LIT(" workspace="));
         buf_add_bytes(out, scope_id(scope_bytes(&u->workspace), id));
     }
+    if (u->roles.len > 0)
+        buf_addf(out, " role=%.*s", (int)u->roles.len, (const char *)u->roles.data);
     buf_add_byte(out, ' ');
     rights__print(&u->rights, out);
 }
 
 void user__print(const struct acl_user *u, struct buf *out)
 {
-    buf_addf(out, "user %s ", u->name);
+    buf_addf(out, user_is_role(u) ? "role%s " : "user %s ", u->name);
     user__print_own(u, out);
-    for (const struct acl_rights *r = u->rights.next; r != NULL; r = r->next) {
+    for (const struct acl_rights *r = &u->rights; (r = rights__next_own(r)) != NULL;) {
         buf_add_bytes(out, BYTES_LIT(" ("));
         rights__print(r, out);
         buf_add_byte(out, ')');
     }
 }
 
-const char *user__refuse_name(struct bytes name)
+const char *acl_refuse_user_name(struct bytes name)
 {
     if (name.len > USER_NAME_MAX) return "Usernames can't be longer than 512 bytes";
     for (size_t i = 0; i < name.len; i++)
         if (name.data[i] == ' ' || name.data[i] == 0)
             return "Usernames can't contain spaces or null characters";
     return NULL;
+}
+
+const char *user__refuse_name(struct bytes name)
+{
+    if (!acl_is_role(name)) return acl_refuse_user_name(name);
+    bool is_plain = name.len > 1 && name.len <= 1 + USER_NAME_MAX;
+    for (size_t i = 1; is_plain && i < name.len; i++)
+        is_plain = name.data[i] > ' ' && strchr(",\"'\\", name.data[i]) == NULL;
+    return is_plain ? NULL
+                    : "A role's name has 1 to 512 bytes, without white space, commas, quotes or "
+                      "backslashes";
 }

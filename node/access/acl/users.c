@@ -96,14 +96,31 @@ static bool may_all(const struct acl_user *u)
     return false;
 }
 
+static void put_rights_in_force(struct acl_user *u)
+{
+    user__follow_roles(u, &acl__users);
+    acl_free[u->id] = may_all(u) && !user_is_role(u);
+}
+
+/* Gives the users of a role its rights as they are now. */
+static void follow_role(struct bytes name)
+{
+    for (uint32_t i = 0; acl_is_role(name) && i < acl__users.count; i++)
+        if (acl_lists_role(buf_bytes(&acl__users.at[i]->roles),
+                           bytes_view(name.data + 1, name.len - 1)))
+            put_rights_in_force(acl__users.at[i]);
+}
+
 bool acl__put(struct acl_user *u)
 {
     const struct acl_user *old = users__find(&acl__users, user_name(u));
     if (old == NULL && acl__users.count == USERS_COUNT_MAX) return false;
     u->id = old != NULL ? old->id : new_id(user_name(u));
     by_id[u->id] = u;
-    acl_free[u->id] = may_all(u);
-    return users__put(&acl__users, u);
+    put_rights_in_force(u);
+    (void)users__put(&acl__users, u);
+    follow_role(user_name(u));
+    return true;
 }
 
 bool acl__remove(struct bytes name)
@@ -117,6 +134,7 @@ bool acl__remove(struct bytes name)
     acl__users.count--;
     memmove(&acl__users.at[at], &acl__users.at[at + 1],
             (acl__users.count - at) * sizeof *acl__users.at);
+    follow_role(user_name(u));
     user__free(u);
     return true;
 }
@@ -142,6 +160,9 @@ void acl_digest(uint16_t user, char *text_out)
 {
     struct buf rules = {.tag = MEM_REPLY};
     if (by_id[user] != NULL) user__print(by_id[user], &rules);
+    for (const struct acl_rights *r = by_id[user] != NULL ? &by_id[user]->rights : NULL; r != NULL;
+         r = r->next)
+        if (r->is_of_role) rights__print(r, &rules);
     sha256_text(buf_bytes(&rules), text_out);
     buf_free(&rules);
 }

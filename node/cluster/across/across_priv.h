@@ -266,6 +266,7 @@ struct queued_call {
     uint8_t proto;
     const char *denied; /* The error of a command that the user may no longer run, or NULL. */
     struct buf *reply;  /* In the current attempt. */
+    struct condition condition; /* Such calls come first, and have no place in the reply. */
 };
 enum failure { FAILED_NOT, FAILED_RETRY, FAILED_FINAL };
 struct attempt {
@@ -280,6 +281,7 @@ struct attempt {
     struct arena arena;
     /* The request: one command, or the data commands of an EXEC. Each is a struct queued_call. */
     struct buf calls;
+    uint32_t conditions; /* So many of the calls are conditions of EXEC. */
     uint32_t pend;
     bool is_exec, is_blocking;
     bool was_unblocked; /* CLIENT UNBLOCK has ended the wait. */

@@ -8,6 +8,7 @@
 #include "node/core/commands.h"
 #include "shard/cmd/sort.h"
 #include "shard/cmd/stream_args.h"
+#include "shard/cmd/zset_reply.h"
 
 #define POP_KEYS_MAX 16u
 
@@ -30,7 +31,8 @@ struct command {
     struct reply reply;
 };
 
-static const struct cmd_spec *lmove, *blmove, *rpoplpush, *brpoplpush, *smove;
+static const struct cmd_spec *lmove, *blmove, *rpoplpush, *brpoplpush, *smove, *renames[2],
+    *zset_moves[3];
 
 void command__init(void)
 {
@@ -39,6 +41,11 @@ void command__init(void)
     rpoplpush = commands_by_own_name("rpoplpush");
     brpoplpush = commands_by_own_name("brpoplpush");
     smove = commands_by_own_name("smove");
+    renames[0] = commands_by_own_name("rename");
+    renames[1] = commands_by_own_name("renamenx");
+    zset_moves[0] = commands_by_own_name("zmove");
+    zset_moves[1] = commands_by_own_name("bzmove");
+    zset_moves[2] = commands_by_own_name("zmovemember");
 }
 
 struct buf *command__scratch(struct attempt *a)
@@ -415,13 +422,24 @@ static void run_set_move(struct command *c)
     struct attempt *a = c->attempt;
     if (!may_move(c, BYTES_LIT("SCARD"), BYTES_LIT(":0\r\n"))) return;
     const struct request *rq = c->rq;
-    const struct buf *removed =
-        COMMAND_QUEUE(a, rq, 0, BYTES_LIT("SREM"), key_of(c, 0), rq->argv[3]);
+    const struct bytes one[] = {BYTES_LIT("MEMBERS"), BYTES_LIT("1"), rq->argv[3]};
+    const struct buf *times = a->map->level < LEVEL_0_4
+                                  ? NULL
+                                  : COMMAND_QUEUE(a, rq, 0, BYTES_LIT("SPEXPIRETIME"), key_of(c, 0),
+                                                  one[0], one[1], one[2]);
+    const struct buf *removed = COMMAND_QUEUE(a, rq, 0, BYTES_LIT("SREM"), key_of(c, 0), one[2]);
     if (!steps__flush(a)) return;
-    if (number_of(removed) > 0)
-        command__must_succeed(
-            a, COMMAND_QUEUE(a, rq, 0, BYTES_LIT("SADD"), key_of(c, 1), rq->argv[3]));
     reply_raw(&c->reply, buf_bytes(removed));
+    if (number_of(removed) <= 0) return;
+    const struct buf *added = COMMAND_QUEUE(a, rq, 0, BYTES_LIT("SADD"), key_of(c, 1), one[2]);
+    command__must_succeed(a, added);
+    if (a->failure != FAILED_NOT || times == NULL || number_of(added) == 0 ||
+        reply_is(times, "*1\r\n:-"))
+        return;
+    struct bytes time =
+        bytes_view(times->data + strlen("*1\r\n:"), times->len - strlen("*1\r\n:\r\n"));
+    command__must_succeed(a, COMMAND_QUEUE(a, rq, 0, BYTES_LIT("SPEXPIREAT"), key_of(c, 1), time,
+                                           one[0], one[1], one[2]));
 }
 
 /* ---- Any other command: one group runs it, with the keys of the others as guests */
@@ -521,6 +539,71 @@ static void run_with_guests(struct command *c)
         send_back(c, g);
 }
 
+/* A DUMP payload lacks the mark of BLESS, which goes with a renamed key. */
+static void run_rename(struct command *c)
+{
+    struct attempt *a = c->attempt;
+    struct buf *marks = command__scratch(a);
+    size_t start = c->reply.out->len;
+    struct bytes argv[] = {BYTES_LIT("BLESS"), BYTES_LIT("GET"), key_of(c, 0),
+                           BYTES_LIT("NO-EVICT")};
+    if (a->map->level >= LEVEL_0_4) command__queue(a, c->rq, 0, marks, 2, argv, 3);
+    run_with_guests(c);
+    if (a->failure != FAILED_NOT || !reply_is(marks, "*1")) return;
+    struct bytes said = bytes_view(c->reply.out->data + start, c->reply.out->len - start);
+    if (!bytes_begins(said, "+") && !bytes_begins(said, ":1")) return;
+    argv[1] = BYTES_LIT("SET");
+    argv[2] = key_of(c, 1);
+    command__must_succeed(
+        a, command__queue(a, c->rq, 0, command__scratch(a), 2, argv, COUNT_OF(argv)));
+}
+
+/* Adds the members and scores in the reply of a ZMOVE to its destination, and replies them. */
+static void add_moved(struct command *c, const struct resp_value *moved)
+{
+    struct attempt *a = c->attempt;
+    struct bytes *argv = arena_alloc(&a->arena, (2 + moved->count) * sizeof *argv);
+    argv[0] = BYTES_LIT("ZADD");
+    argv[1] = key_of(c, 1);
+    zset_reply_head(&c->reply, moved->count / 2, true);
+    for (uint32_t i = 0; i + 1 < moved->count; i += 2) {
+        double score = 0;
+        if (!num_parse_double(argv[2 + i] = moved->items[i + 1].text, &score))
+            steps__fail(a, FAILED_FINAL, &MALFORMED_ERROR[1]);
+        zset_reply_member(&c->reply, argv[3 + i] = moved->items[i].text, score, true);
+    }
+    command__must_succeed(
+        a, command__queue(a, c->rq, 0, command__scratch(a), 1, argv, 2 + moved->count));
+}
+
+/* The source's group moves the members to an empty guest, so that neither sorted set travels whole.
+ * NX, XX and a destination of another type need the real destination. */
+static void run_zset_move(struct command *c)
+{
+    struct attempt *a = c->attempt;
+    const struct request *rq = c->rq;
+    struct bytes target = key_of(c, 1);
+    uint16_t slot = slot_of_key(key_of(c, 0));
+    const struct buf *length = COMMAND_QUEUE(a, rq, 0, BYTES_LIT("ZCARD"), target);
+    if (!steps__flush(a)) return;
+    if (reply_is(length, "-") || bytes_is(rq->argv[3], "nx") || bytes_is(rq->argv[3], "xx")) {
+        run_with_guests(c);
+        return;
+    }
+    steps__queue(a, slot,
+                 &(struct item){.kind = ITEM_GUEST, .db = rq->key.db, .argc = 1, .argv = &target},
+                 NULL, NULL);
+    const struct buf *moved =
+        command__queue(a, rq, 2, command__scratch(a), c->at[0], rq->argv, rq->argc);
+    steps__queue(a, slot, &(struct item){.kind = ITEM_DISMISS}, NULL, NULL);
+    if (!steps__flush(a) || passes_error(c, moved)) return;
+    struct resp_value members = command__parse(&a->arena, moved);
+    if (members.count == 0)
+        reply_null_array(&c->reply);
+    else
+        add_moved(c, &members);
+}
+
 /* ---- Choosing the way */
 
 static void run_apart(struct command *c)
@@ -540,6 +623,10 @@ static void run_apart(struct command *c)
         run_list_move(c, spec == lmove || spec == blmove);
     else if (spec == smove)
         run_set_move(c);
+    else if (spec == renames[0] || spec == renames[1])
+        run_rename(c);
+    else if (spec == zset_moves[0] || spec == zset_moves[1] || spec == zset_moves[2])
+        run_zset_move(c);
     else
         run_with_guests(c);
 }

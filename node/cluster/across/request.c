@@ -48,6 +48,19 @@ static void claim_known_keys(struct attempt *a, const struct attempt *of)
     }
 }
 
+/* Returns false if a condition of the EXEC `of` is not met. Its reply is then complete. */
+static bool meets_conditions(struct attempt *a, struct attempt *of)
+{
+    struct reply reply = {.out = &of->reply,
+                          .proto = of->conn != NULL ? of->conn->session.proto : 2};
+    bool are_met = true;
+    if (!steps__flush(a)) return false;
+    for (const struct queued_call *call = calls_of(of);
+         are_met && call < calls_of(of) + of->conditions; call++)
+        are_met = condition_holds(call->condition, buf_bytes(call->reply), &reply);
+    return are_met;
+}
+
 /* Runs the commands of the request `of`, which is `a` itself or a member of its batch. */
 static void run_calls(struct attempt *a, struct attempt *of)
 {
@@ -61,6 +74,7 @@ static void run_calls(struct attempt *a, struct attempt *of)
             reply_error(&(struct reply){.out = out, .proto = call->proto}, call->denied);
         else
             command__run(a, &call->rq, call->proto, out);
+        if (call + 1 == calls_of(of) + of->conditions && !meets_conditions(a, of)) break;
     }
     of->use = a->use;
     /* A member publishes for itself, so that the messages keep their order with its client's others. */
@@ -70,10 +84,11 @@ static void run_calls(struct attempt *a, struct attempt *of)
 
 static void join_replies(struct attempt *of)
 {
+    if (of->reply.len > 0) return;
     reply_array(&(struct reply){.out = &of->reply, .proto = 2},
-                (int64_t)COUNT_IN(struct queued_call, &of->calls));
+                (int64_t)(COUNT_IN(struct queued_call, &of->calls) - of->conditions));
     EACH_IN (struct queued_call, call, &of->calls)
-        buf_add_bytes(&of->reply, buf_bytes(call->reply));
+        if (call->condition.kind == NO_CONDITION) buf_add_bytes(&of->reply, buf_bytes(call->reply));
 }
 
 static void digest_rights(const struct attempt *a, char out[SHA256_TEXT])
@@ -257,7 +272,7 @@ static void run(struct attempt *a)
 static void add_call(void *attempt, const struct request *rq, uint8_t proto, const char *denied)
 {
     struct attempt *a = attempt;
-    struct queued_call call = {*rq, proto, denied, NULL};
+    struct queued_call call = {.rq = *rq, .proto = proto, .denied = denied};
     struct bytes *argv = arena_alloc(&a->arena, rq->argc * sizeof *argv);
     for (uint32_t i = 0; i < rq->argc; i++) {
         /* wake.c writes a stream's ID over "$". */
@@ -269,6 +284,16 @@ static void add_call(void *attempt, const struct request *rq, uint8_t proto, con
     call.rq.argv = argv;
     if (request_has_key(rq)) call.rq.key.name = argv[rq->spec->keys.first];
     buf_add(&a->calls, &call, sizeof call);
+}
+
+static void add_condition(void *attempt, const struct request *read, struct condition condition,
+                          const char *denied)
+{
+    struct attempt *a = attempt;
+    add_call(a, read, 2, denied);
+    condition.value.data = memcpy(arena_alloc(&a->arena, condition.value.len + 1),
+                                  condition.value.data, condition.value.len);
+    calls_of(a)[a->conditions++].condition = condition;
 }
 
 struct attempt *request__take(struct conn *c, const struct request *rq,
@@ -290,6 +315,7 @@ struct attempt *request__take(struct conn *c, const struct request *rq,
         return NULL;
     }
     if (a->is_exec) {
+        multi_each_condition(c, add_condition, a);
         a->pend = multi_send_away(c, add_call, a);
     } else {
         struct request own = *rq;

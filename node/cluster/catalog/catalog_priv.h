@@ -61,7 +61,7 @@ const char *def_kind_name(enum def_kind kind);
 /* ---- The planners of the commands (users.c, settings.c, functions.c, indexes.c, tenants.c,
  * secret.c). */
 
-planner users__set, users__delete, users__load, users__loaded;
+planner users__set, users__delete, users__set_role, users__delete_roles, users__load, users__loaded;
 planner settings__set, settings__set_rest, settings__unset, settings__list;
 planner functions__load, functions__delete, functions__flush, functions__restore;
 planner indexes__create, indexes__alter, indexes__drop, indexes__alias_add, indexes__alias_update,

@@ -1,5 +1,6 @@
 /* node/cluster/catalog/forms.c: definitions written as the commands that create them, for operators and
  * for the catalog's own connection. Any thread may call it. */
+#include "node/access/acl/acl.h"
 #include "node/cluster/catalog/catalog_priv.h"
 #include "shard/resp/fields.h"
 
@@ -31,17 +32,22 @@ const char *def_kind_name(enum def_kind kind)
     return form_of(kind)->name;
 }
 
+static void say_words(struct bytes text, void (*word)(void *ctx, struct bytes text), void *ctx)
+{
+    while (text.len > 0)
+        word(ctx, fields_cut(&text, ' '));
+}
+
 void def_say_command(const struct def *d, void (*word)(void *ctx, struct bytes text), void *ctx)
 {
     const struct form *f = form_of(def_kind(d));
-    for (struct bytes rest = bytes_of(f->command); rest.len > 0;)
-        word(ctx, fields_cut(&rest, ' '));
+    bool is_role = f->kind == DEF_USER && acl_is_role(d->words[0]);
+    say_words(bytes_of(is_role ? "ACL SETROLE" : f->command), word, ctx);
     for (uint32_t i = f->from; i < f->to && i < d->count; i++)
-        word(ctx, d->words[i]);
+        word(ctx, bytes_view(d->words[i].data + is_role, d->words[i].len - is_role));
     if (f->kind != DEF_USER) return;
-    word(ctx, BYTES_LIT("reset"));
-    for (struct bytes rest = def_word(d, 1); rest.len > 0;)
-        word(ctx, fields_cut(&rest, ' '));
+    say_words(bytes_of(is_role ? ACL_ROLE_RESET : "reset"), word, ctx);
+    say_words(def_word(d, 1), word, ctx);
     for (uint32_t i = 2; i < d->count; i++)
         word(ctx, d->words[i]);
 }

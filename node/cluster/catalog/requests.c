@@ -20,6 +20,8 @@ static const struct rule {
 } rules[] = {
     {"acl", "setuser", {.plan = users__set}, true},
     {"acl", "deluser", {.plan = users__delete}, true},
+    {"acl", "setrole", {.plan = users__set_role}, true},
+    {"acl", "delrole", {.plan = users__delete_roles}, true},
     {"acl", "load", {.plan = users__load, .then = users__loaded}, true},
     {"config", "set", {.plan = settings__set, .then = settings__set_rest}, false},
     {"function", "load", DATA(functions__load), true},

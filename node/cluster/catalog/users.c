@@ -6,6 +6,7 @@
 #include "node/requests/dispatch/barrier.h"
 #include "shard/base/log.h"
 #include "shard/base/sha.h"
+#include "shard/resp/fields.h"
 
 static void add_user(void *list, const struct bytes *words, uint32_t count)
 {
@@ -82,6 +83,28 @@ static void put_user(void *plan, const struct bytes *words, uint32_t count)
     def_release(user);
 }
 
+/* Returns the list after `role=` in a user's rules. It may be empty. */
+static struct bytes roles_in(struct bytes rules)
+{
+    while (rules.len > 0) {
+        struct bytes rule = fields_cut(&rules, ' ');
+        if (fields_skip(&rule, "role=")) return rule;
+    }
+    return BYTES_LIT("");
+}
+
+static void put_checked_user(void *plan, const struct bytes *words, uint32_t count)
+{
+    struct plan *p = plan;
+    struct acl_role_name storage;
+    for (struct bytes roles = roles_in(words[1]); roles.len > 0 && !p->reply->errored;) {
+        struct bytes role = fields_cut(&roles, ',');
+        if (plan__find(p, DEF_USER, acl_role_name(role, &storage)) == NULL)
+            reply_errorf(p->reply, "ERR " ACL_NO_ROLE, (int)role.len, (const char *)role.data);
+    }
+    put_user(p, words, count);
+}
+
 void users__put_edited(struct plan *p, const struct def *user, const struct bytes *rules,
                        uint32_t count)
 {
@@ -94,7 +117,7 @@ void users__put_edited(struct plan *p, const struct def *user, const struct byte
                                   .count = user->count,
                                   .rules = (const void *)taken.data,
                                   .rules_count = count};
-    if (!acl_edit_user(&edit, put_user, p, &why)) reply_why(p, &why);
+    if (!acl_edit_user(&edit, put_checked_user, p, &why)) reply_why(p, &why);
     buf_free(&taken);
     buf_free(&why);
 }
@@ -109,18 +132,20 @@ void users__edit(struct plan *p, struct bytes name, const struct bytes *rules, u
 
 void users__set(struct plan *p)
 {
-    users__edit(p, p->argv[2], p->argv + 3, p->argc - 3);
+    const char *error = acl_refuse_user_name(p->argv[2]);
+    if (error != NULL)
+        reply_errorf(p->reply, "ERR %s", error);
+    else
+        users__edit(p, p->argv[2], p->argv + 3, p->argc - 3);
     if (!p->reply->errored) reply_ok(p->reply);
 }
 
-/* ---- The planners of ACL DELUSER and ACL LOAD. */
+/* ---- The planners of ACL SETROLE and ACL DELROLE. */
 
-void users__delete(struct plan *p)
+/* Drops the users or roles of these names, and returns how many there were. */
+static int64_t drop_all(struct plan *p, struct defs *names)
 {
-    struct defs *names = defs_new();
     int64_t removed = 0;
-    for (uint32_t i = 2; i < p->argc; i++)
-        add_user(names, &p->argv[i], 1);
     defs_seal(names);
     EACH_DEF(name, defs_of(names, DEF_USER))
     {
@@ -128,6 +153,45 @@ void users__delete(struct plan *p)
         if (user != NULL) plan__drop(p, user);
         removed += user != NULL || plan__excuses(p, plan__tombstone(p, name->key));
     }
+    return removed;
+}
+
+void users__set_role(struct plan *p)
+{
+    struct acl_role_name storage;
+    if (p->shard->shared->has_old_members)
+        reply_error(p->reply, ERR_OLD_MEMBERS);
+    else
+        users__edit(p, acl_role_name(p->argv[2], &storage), p->argv + 3, p->argc - 3);
+    if (!p->reply->errored) reply_ok(p->reply);
+}
+
+void users__delete_roles(struct plan *p)
+{
+    struct acl_role_name storage;
+    struct defs *names = defs_new();
+    for (uint32_t i = 2; i < p->argc; i++) {
+        add_user(names, (struct bytes[]){acl_role_name(p->argv[i], &storage)}, 1);
+        EACH_DEF(user, defs_of(p->base, DEF_USER))
+        {
+            if (!p->reply->errored && acl_lists_role(roles_in(def_word(user, 1)), p->argv[i]))
+                reply_errorf(p->reply, "ERR " ACL_ROLE_IN_USE, (int)p->argv[i].len,
+                             (const char *)p->argv[i].data, (int)user->words[0].len,
+                             (const char *)user->words[0].data);
+        }
+    }
+    if (!p->reply->errored) reply_i64(p->reply, drop_all(p, names));
+    defs_release(names);
+}
+
+/* ---- The planners of ACL DELUSER and ACL LOAD. */
+
+void users__delete(struct plan *p)
+{
+    struct defs *names = defs_new();
+    for (uint32_t i = 2; i < p->argc; i++)
+        if (!acl_is_role(p->argv[i])) add_user(names, &p->argv[i], 1);
+    int64_t removed = drop_all(p, names);
     if (defs_find(names, def_key(DEF_USER, DEFAULT_USER)) != NULL)
         reply_error(p->reply, "ERR The 'default' user cannot be removed");
     else

@@ -18,6 +18,7 @@ struct cluster_change {
         struct topo_mig_abort abort; /* The `reason` in this Raft entry must be a static string. */
         struct topo_group_epoch epoch;
         struct topo_replica_add replica;
+        struct topo_replica_remove remove;
         struct topo_feature_level level;
         struct bus_address meet;
         struct topo_id forget;

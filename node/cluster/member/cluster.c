@@ -44,6 +44,7 @@ void cluster__on_map(void *ctx, struct slotmap *map, uint16_t me)
         slotmap_release(map);
         return;
     }
+    node.shared.has_old_members = map->level < LEVEL_0_4;
     (void)pthread_mutex_lock(&newest.lock);
     struct slotmap *old = newest.map;
     newest.map = map;

@@ -518,6 +518,11 @@ static void run_setslot(struct call *c)
     uint16_t slot;
     if (!is_on(c) || !parse_slot(c, 2, &slot)) return;
     struct bytes action = c->argv[3];
+    int64_t timeout;
+    /* Valkey waits this long for replicas. Here the reply always waits for the Raft log. */
+    if (c->argc >= 6 && bytes_is(c->argv[c->argc - 2], "timeout") &&
+        num_parse_i64(c->argv[c->argc - 1], &timeout) && timeout >= 0)
+        c->argc -= 2;
     if (is_replica(c, me_of(c)))
         reply_error(c->reply, "ERR Please use SETSLOT only with masters.");
     else if (c->argc == 5 && bytes_is(action, "migrating"))
@@ -654,9 +659,26 @@ static void run_forget(struct call *c)
         cluster_change(c, &change);
 }
 
+/* The node becomes a spare, which keeps its copy until it gets another task. */
+static void stop_replicating(struct call *c)
+{
+    struct topo_replica_remove remove = {.group = group_of(c)->id, .node = me_of(c)->info.id};
+    if (c->argc != 4 || !bytes_is(c->argv[2], "no") || !bytes_is(c->argv[3], "one"))
+        reply_error(c->reply, ERR_SYNTAX);
+    else if (!is_replica(c, me_of(c)))
+        reply_ok(c->reply);
+    else
+        cluster_change(c, &(struct cluster_change){.type = TOPO_REPLICA_REMOVE, .remove = remove});
+}
+
 static void run_replicate(struct call *c)
 {
-    if (!is_on(c) || !known_node(c, c->argv[2])) return;
+    if (!is_on(c)) return;
+    if (c->argc > 3) {
+        stop_replicating(c);
+        return;
+    }
+    if (!known_node(c, c->argv[2])) return;
     const struct slotmap_node *me = me_of(c),
                               *primary = &map_of(c)->nodes[find_node(c, c->argv[2])];
     struct topo_replica_add add = {.group = group_at(c, primary)->id, .node = me->info.id};
@@ -664,7 +686,8 @@ static void run_replicate(struct call *c)
         reply_error(c->reply, "ERR Can't replicate myself");
     else if (is_replica(c, primary))
         reply_error(c->reply, "ERR I can only replicate a master, not a replica.");
-    else if (!is_replica(c, me) && (group_of(c)->slots_count > 0 || cluster_keys() > 0))
+    else if (!is_replica(c, me) && group_of(c) != &no_group &&
+             (group_of(c)->slots_count > 0 || cluster_keys() > 0))
         reply_error(c->reply,
                     "ERR To set a master the node must be empty and without assigned slots.");
     else if (is_replica(c, me) && me->group == primary->group)
@@ -805,11 +828,11 @@ static const struct cmd_spec cluster_subs[] = {
     {.name = "MYSHARDID", .run_conn = run_myshardid, .arity = 2, .flags = CMD_STALE, .group = "cluster", .preset = PRESET_ADMIN, .since = "7.2.0", .complexity = "O(1)", .summary = "Returns the id of the group of this node.", .syntax = "", .tips = "nondeterministic_output"},
     {.name = "NODES", .run_conn = run_nodes, .arity = 2, .flags = CMD_STALE, .group = "cluster", .preset = PRESET_ADMIN, .workspace = IN_WS_AS_SENT, .since = "3.0.0", .complexity = "O(N) where N is the total number of Cluster nodes", .summary = "Lists the nodes with their slots.", .syntax = "", .tips = "nondeterministic_output"},
     {.name = "REPLICAS", .run_conn = run_replicas, .arity = 3, .flags = CMD_ADMIN | CMD_STALE, .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "cluster", .preset = PRESET_ADMIN, .since = "5.0.0", .complexity = "O(1)", .summary = "Lists the replicas of a master.", .syntax = "node-id", .tips = "nondeterministic_output"},
-    {.name = "REPLICATE", .run_conn = run_replicate, .arity = 3, .flags = CMD_ADMIN | CMD_STALE | CMD_NO_ASYNC_LOADING, .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "cluster", .preset = PRESET_ADMIN, .since = "3.0.0", .complexity = "O(1)", .summary = "Makes this node a replica of a master.", .syntax = "node-id"},
+    {.name = "REPLICATE", .run_conn = run_replicate, .arity = -3, .flags = CMD_ADMIN | CMD_STALE | CMD_NO_ASYNC_LOADING, .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "cluster", .preset = PRESET_ADMIN, .since = "3.0.0", .complexity = "O(1)", .summary = "Makes this node a replica of a master, or a master without slots again.", .syntax = "<node-id | NO ONE>"},
     {.name = "RESET", .run_conn = run_reset, .arity = -2, .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_STALE, .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "cluster", .preset = PRESET_ADMIN, .since = "3.0.0", .complexity = "O(N) where N is the number of known nodes. The command may execute a FLUSHALL as a side effect.", .summary = "Makes this node forget the cluster.", .syntax = "[HARD | SOFT]"},
     {.name = "SAVECONFIG", .run_conn = run_saveconfig, .arity = 2, .flags = CMD_ADMIN | CMD_STALE | CMD_NO_ASYNC_LOADING, .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "cluster", .preset = PRESET_ADMIN, .since = "3.0.0", .complexity = "O(1)", .summary = "Writes the state of the cluster to disk.", .syntax = ""},
     {.name = "SET-CONFIG-EPOCH", .run_conn = run_set_config_epoch, .arity = 3, .flags = CMD_ADMIN | CMD_STALE | CMD_NO_ASYNC_LOADING, .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "cluster", .preset = PRESET_ADMIN, .since = "3.0.0", .complexity = "O(1)", .summary = "Sets the configuration epoch of a new node.", .syntax = "config-epoch"},
-    {.name = "SETSLOT", .run_conn = run_setslot, .arity = -4, .flags = CMD_ADMIN | CMD_STALE | CMD_NO_ASYNC_LOADING, .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "cluster", .preset = PRESET_ADMIN, .traits = TRAIT_COUNTS_SLOT, .since = "3.0.0", .complexity = "O(1)", .summary = "Sets the owner of a slot, or marks it for a move.", .syntax = "slot <IMPORTING node-id | MIGRATING node-id | NODE node-id | STABLE>"},
+    {.name = "SETSLOT", .run_conn = run_setslot, .arity = -4, .flags = CMD_ADMIN | CMD_STALE | CMD_NO_ASYNC_LOADING, .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "cluster", .preset = PRESET_ADMIN, .traits = TRAIT_COUNTS_SLOT, .since = "3.0.0", .complexity = "O(1)", .summary = "Sets the owner of a slot, or marks it for a move.", .syntax = "slot <IMPORTING node-id | MIGRATING node-id | NODE node-id | STABLE> [TIMEOUT timeout]"},
     {.name = "SHARDS", .run_conn = run_shards, .arity = 2, .flags = CMD_STALE, .group = "cluster", .preset = PRESET_ADMIN, .workspace = IN_WS_AS_SENT, .since = "7.0.0", .complexity = "O(N) where N is the total number of cluster nodes", .summary = "Lists the groups with their slots and nodes.", .syntax = "", .tips = "nondeterministic_output"},
     {.name = "SLAVES", .run_conn = run_replicas, .arity = 3, .flags = CMD_ADMIN | CMD_STALE, .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "cluster", .preset = PRESET_ADMIN, .since = "3.0.0", .complexity = "O(1)", .summary = "Lists the replicas of a master.", .syntax = "node-id", .tips = "nondeterministic_output"},
     {.name = "SLOTS", .run_conn = run_slots, .arity = 2, .flags = CMD_STALE, .group = "cluster", .preset = PRESET_ADMIN, .workspace = IN_WS_AS_SENT, .since = "3.0.0", .complexity = "O(N) where N is the total number of Cluster nodes", .summary = "Lists the ranges of slots with their nodes.", .syntax = "", .tips = "nondeterministic_output", .history = "4.0.0:Added node IDs.\n7.0.0:Added additional networking metadata field."},

@@ -33,7 +33,7 @@ static bool has_arguments(const struct shard *s, const struct journal_record *u)
     if (u->opcode == OP_EFFECT || u->opcode == OP_XGROUP) return u->argc >= 3;
     if (u->opcode == OP_XCLAIM) return u->argc >= 4;
     if (u->opcode == OP_XREADGROUP) return u->argc >= 5;
-    if (u->opcode == OP_HPEXPIREAT && u->argc == 3) return true;
+    if ((u->opcode == OP_HPEXPIREAT || u->opcode == OP_SPEXPIREAT) && u->argc == 3) return true;
     const struct cmd_spec *spec = u->opcode < s->opcodes ? s->by_opcode[u->opcode] : NULL;
     return spec != NULL && u->argc + 1 >= (uint32_t)(spec->arity < 0 ? -spec->arity : spec->arity);
 }

@@ -3,6 +3,7 @@
  * slots move, or the primary of a half-scanned group changes, the tag no longer matches and the scan starts over: SCAN may
  * repeat keys but must not miss any. */
 #include "node/cluster/proxy/proxy_priv.h"
+#include "node/core/commands.h"
 #include "shard/base/crc.h"
 #include "shard/db/cursor.h"
 
@@ -65,7 +66,7 @@ const char *cluster_scan__step(const struct slotmap *m, const struct request *rq
 {
     uint64_t cursor;
     if (m->slots_count == 0) return "CLUSTERDOWN Hash slot not served";
-    bool is_number = num_parse_u64(rq->argv[1], &cursor);
+    bool is_number = num_parse_u64(rq->argv[spec_cursor_at(rq->spec)], &cursor);
     struct place p = decode(m, is_number ? cursor : 0);
     p.group = group_with_slots(m, p.group);
     if (!is_number || p.group == m->groups_count) return "ERR invalid cursor";
@@ -73,7 +74,8 @@ const char *cluster_scan__step(const struct slotmap *m, const struct request *rq
     *out = (struct scan_step){encode(m, p), slotmap_first_slot(m, &m->groups[p.group]),
                               arena_alloc(arena, rq->argc * sizeof *rq->argv)};
     memcpy(out->argv, rq->argv, rq->argc * sizeof *rq->argv);
-    out->argv[1] = bytes_view(text, num_format_u64(text, cursor_of_place(p.at)));
+    out->argv[spec_cursor_at(rq->spec)] =
+        bytes_view(text, num_format_u64(text, cursor_of_place(p.at)));
     return NULL;
 }
 
@@ -85,7 +87,7 @@ static void add_step(struct proxy_job *j, struct scan_step step, uint32_t argc)
 
 static int64_t count_of(const struct request *rq)
 {
-    int64_t count = 10;
+    int64_t count = spec_scan_count(rq->spec);
     for (uint32_t i = 2; i + 1 < rq->argc; i += 2)
         if (bytes_is(rq->argv[i], "COUNT") && !num_parse_i64(rq->argv[i + 1], &count)) return 0;
     return count;
@@ -99,7 +101,8 @@ static bool asks_next_group(struct proxy_job *j, struct bytes cursor)
     struct fragment done = *j->fragments;
     struct request rq = fragment__parse(&done, arena);
     struct scan_step step;
-    ((struct bytes *)(uintptr_t)rq.argv)[1] = cursor;
+    rq.spec = commands_find_call(rq.argv, rq.argc);
+    ((struct bytes *)(uintptr_t)rq.argv)[spec_cursor_at(rq.spec)] = cursor;
     bool asks = j->keys + FEW_KEYS < count_of(&rq) &&
                 cluster_scan__step(j->map, &rq, arena, &step) == NULL &&
                 j->map->group_of[step.slot] > j->map->group_of[done.slot];

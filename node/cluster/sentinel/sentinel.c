@@ -248,10 +248,12 @@ static void run_myid(struct call *c)
 static const struct cmd_spec subs[] = {
     {.name = "CKQUORUM", .run_conn = run_quorum, .arity = 3, ASKS, .summary = "Tells whether a failover is possible.", .syntax = "master-name"},
     {.name = "GET-MASTER-ADDR-BY-NAME", .run_conn = run_address, .arity = 3, ASKS, .summary = "Returns the address of the primary.", .syntax = "master-name"},
+    {.name = "GET-PRIMARY-ADDR-BY-NAME", .run_conn = run_address, .arity = 3, ASKS, .summary = "Valkey's name of SENTINEL GET-MASTER-ADDR-BY-NAME.", .syntax = "primary-name"},
     {.name = "HELP", .run_conn = spec_run_help, .arity = 2, ROW, .summary = "Returns helpful text about the subcommands.", .syntax = ""},
     {.name = "MASTER", .run_conn = run_master, .arity = 3, ASKS, .summary = "Describes the primary.", .syntax = "master-name"},
     {.name = "MASTERS", .run_conn = run_masters, .arity = 2, ASKS, .summary = "Describes the primary, in a list.", .syntax = ""},
     {.name = "MYID", .run_conn = run_myid, .arity = 2, ROW, .summary = "Returns the id of this node.", .syntax = ""},
+    {.name = "PRIMARIES", .run_conn = run_masters, .arity = 2, ASKS, .summary = "Valkey's name of SENTINEL MASTERS.", .syntax = ""},
     {.name = "REPLICAS", .run_conn = run_replicas, .arity = 3, ASKS, .summary = "Describes the replicas.", .syntax = "master-name"},
     {.name = "SENTINELS", .run_conn = run_sentinels, .arity = 3, ASKS, .summary = "Describes the other nodes, which answer these commands too.", .syntax = "master-name"},
     {.name = "SLAVES", .run_conn = run_replicas, .arity = 3, ASKS, .summary = "The old name of SENTINEL REPLICAS.", .syntax = "master-name"},

@@ -86,8 +86,9 @@ struct survey { /* A summary of the queued commands. */
     bool is_partial;  /* A command about all keys cannot be part of a transaction across nodes. */
     bool is_confined; /* Such a command goes to the slot of a workspace instead. */
     bool may_roam;    /* A script or SORT may name keys of any node. */
-    bool has_keyless; /* A command may run on this node, or change the connection. */
-    bool has_own;     /* A command runs on the connection, so this node assembles the reply. */
+    bool
+        has_keyless; /* A command may run on this node or change the connection, or EXEC has conditions. */
+    bool has_own; /* A command runs on the connection, so this node assembles the reply. */
 };
 
 /* SCRIPT LOAD runs where its transaction does, and the other members get the text from here. */
@@ -144,7 +145,22 @@ static bool needs_reply_first(const struct conn *c, const struct survey *s)
     return s->has_own && s->writes && proxy__is_short(c);
 }
 
-static void forward_exec(struct conn *c, const struct survey *s)
+/* Conditions travel like the keys of queued commands: with the prefix of their workspace. */
+static void add_exec(struct fragment *f, struct conn *c, const struct request *rq)
+{
+    struct arena *arena = &c->worker->args;
+    struct arena_mark mark = arena_mark(arena);
+    struct bytes *argv =
+        memcpy(arena_alloc(arena, rq->argc * sizeof *argv), rq->argv, rq->argc * sizeof *argv);
+    argv[0] = BYTES_LIT("EXEC");
+    for (uint32_t at = 1; at < rq->argc;
+         at += 2 + condition_has_value(condition_at(argv, rq->argc, at)))
+        if (!conn_is_peer(c)) argv[at + 1] = scope_add(workspace_scope(c), argv[at + 1], arena);
+    fragment__add_command(f, argv, rq->argc);
+    arena_rewind(arena, mark);
+}
+
+static void forward_exec(struct conn *c, const struct request *rq, const struct survey *s)
 {
     uint32_t flags = proxy__of(c)->watch.keys.slot != NO_SLOT ? JOB_WATCHED : JOB_UNWATCH;
     if (is_plain(c, s)) flags |= JOB_PIPELINED;
@@ -158,7 +174,7 @@ static void forward_exec(struct conn *c, const struct survey *s)
     fragment__add_command(f, &BYTES_LIT("MULTI"), 1);
     multi_aim_at_one_node(c);
     j->pend = multi_send_away(c, add_queued, f);
-    fragment__add_command(f, &BYTES_LIT("EXEC"), 1);
+    add_exec(f, c, rq);
     /* A queued SELECT or AUTH decides how later requests are admitted. */
     if (!(flags & JOB_PIPELINED)) conn_wait(c, WAIT_ORDER);
     job__submit(j);
@@ -202,7 +218,7 @@ bool ways__exec_is_parted(struct conn *c, const struct request *rq)
 enum proxy_verdict ways__exec(struct conn *c, const struct request *rq, bool may_stay)
 {
     if (!(c->flags & CONN_MULTI)) return PROXY_LOCAL;
-    struct survey s = {.keys = watched_by(c)};
+    struct survey s = {.keys = watched_by(c), .has_keyless = rq->argc > 1};
     bool watches_here = multi_watched(c) > 0;
     bool has_lost_watch = watches_here && (watches_there(c) || !route__is_local(c, s.keys, true));
     multi_each_of_exec(c, rq, survey_one, &s);
@@ -235,7 +251,7 @@ enum proxy_verdict ways__exec(struct conn *c, const struct request *rq, bool may
     else if (s.has_query)
         dispatch_refuse(c, rq, NO_SEARCHES);
     else
-        forward_exec(c, &s);
+        forward_exec(c, rq, &s);
     multi_reset(c);
     transaction__unwatch(c);
     return PROXY_TAKEN;

@@ -292,10 +292,11 @@ static void add_rename(struct adding *a, const struct bytes *names)
     add_deletions(a, names, 1);
 }
 
-static void add_hpexpireat(struct adding *a, const struct bytes *args, uint32_t argc)
+static void add_element_times(struct adding *a, const struct bytes *args, uint32_t argc)
 {
     if (argc == 3)
-        ADD(a, 1, args + 1, 2, WORD("CDC.APPLY"), args[0], WORD("HEXPIRED"));
+        ADD(a, 1, args + 1, 2, WORD("CDC.APPLY"), args[0],
+            a->u.opcode == OP_SPEXPIREAT ? WORD("SEXPIRED") : WORD("HEXPIRED"));
     else
         add_plain(a);
 }
@@ -309,15 +310,16 @@ static void add_of_key(struct adding *a, const struct bytes *args, uint32_t argc
     case OP_SET: case OP_PEXPIREAT: case OP_PERSIST: case OP_MOVE:
     case OP_APPEND: case OP_SETRANGE: case OP_INCRBY: case OP_BITFIELD: case OP_PFADD:
     case OP_LPUSH: case OP_RPUSH: case OP_LPOP: case OP_RPOP: case OP_LSET: case OP_LINSERT: case OP_LREM: case OP_LTRIM:
-    case OP_SADD: case OP_SREM: case OP_ZADD: case OP_ZREM: case OP_ZREMRANGEBYRANK:
+    case OP_SADD: case OP_SREM: case OP_SPERSIST: case OP_ZADD: case OP_ZREM: case OP_ZREMRANGEBYRANK:
     case OP_HSET: case OP_HDEL: case OP_HINCRBY: case OP_HPERSIST: case OP_HSETEX:
     case OP_XTRIM: case OP_XDEL: case OP_XACK: case OP_XDELEX: case OP_XACKDEL:
         add_plain(a); return;
+    case OP_BLESS: ADD(a, 2, NULL, 0, WORD("BLESS"), args[1], args[0], WORD("NO-EVICT")); return;
     case OP_DEL: add_deletions(a, args, argc); return;
     case OP_RENAME: add_rename(a, args); return;
     case OP_RENAMED: return;
     case OP_EFFECT: add_engine_change(a, args); return;
-    case OP_HPEXPIREAT: add_hpexpireat(a, args, argc); return;
+    case OP_HPEXPIREAT: case OP_SPEXPIREAT: add_element_times(a, args, argc); return;
     case OP_XADD: add_xadd(a, args, argc); return;
     case OP_XSETID: add_xsetid(a, args); return;
     case OP_XGROUP: add_xgroup(a, args); return;
@@ -443,7 +445,7 @@ static void add_exact(struct adding *a, size_t at, const struct journal_record *
         (void)cdc_next_word(&end);
     put_words(put_words(c->words + (end - c->words), head + skip, COUNT_OF(head) - skip),
               u->args + of_stream, argc);
-    c->exact = COUNT_OF(head) - skip + argc;
+    c->exact = (uint32_t)COUNT_OF(head) - skip + argc;
     c->size += more;
     a->to->all.len += more;
     if (c->scope == CHANGE_NOTHING && !a->to->in_shift) c->scope = CHANGE_RECORD;

@@ -325,19 +325,19 @@ static void repeat_effect(struct exec *x, enum opcode op, const struct bytes *ar
         exec_reply_nomem(x);
 }
 
-static void expire_fields(struct exec *x)
+static void expire_elements(struct exec *x, enum value_type type)
 {
-    struct record *hash;
+    struct record *r;
     int64_t number;
     if (!exec_arg_range(x, 3, 0, INT64_MAX, NULL, &number) ||
         !exec_arg_range(x, 4, 0, INT64_MAX, NULL, &number) ||
-        !exec_read_as(x, x->argv[1], VALUE_HASH, &hash))
+        !exec_read_as(x, x->argv[1], type, &r))
         return;
     const struct bytes args[] = {x->argv[1], x->argv[3], x->argv[4]};
-    if (hash == NULL || !(hash->flags & RECORD_TIMED))
+    if (r == NULL || !(r->flags & RECORD_TIMED))
         reply_ok(x->reply);
     else
-        repeat_effect(x, OP_HPEXPIREAT, args, COUNT_OF(args));
+        repeat_effect(x, type == VALUE_SET ? OP_SPEXPIREAT : OP_HPEXPIREAT, args, COUNT_OF(args));
 }
 
 /* CDC.APPLY key XPENDING group consumer id delivered deliveries */
@@ -413,8 +413,8 @@ static void run_apply(struct exec *x)
         make_pending(x);
         return;
     }
-    if (bytes_is(x->argv[2], "HEXPIRED")) {
-        expire_fields(x);
+    if (bytes_is(x->argv[2], "HEXPIRED") || bytes_is(x->argv[2], "SEXPIRED")) {
+        expire_elements(x, bytes_is(x->argv[2], "SEXPIRED") ? VALUE_SET : VALUE_HASH);
         return;
     }
     for (uint32_t id = ENGINE_TYPE_FIRST; id <= ENGINE_TYPE_LAST; id++) {

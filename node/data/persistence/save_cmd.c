@@ -1,5 +1,6 @@
 /* node/data/persistence/save_cmd.c: SAVE, BGSAVE, LASTSAVE, BGREWRITEAOF and SHUTDOWN. Worker 0
  * starts all snapshots, so the client's worker forwards the request to it. */
+#include "cluster/topology/slotmap.h"
 #include "node/cluster/member/handover.h"
 #include "node/core/commands.h"
 #include "node/core/restart.h"
@@ -152,11 +153,12 @@ static void run_lastsave(struct call *c)
     reply_i64(c->reply, f.saved_s);
 }
 
-/* ---- SHUTDOWN [NOSAVE | SAVE] [NOW] [FORCE] [RESTART [DRYRUN]] | ABORT */
+/* ---- SHUTDOWN [NOSAVE | SAVE] [NOW] [FORCE] [SAFE] [FAILOVER] [RESTART [DRYRUN]] | ABORT */
 
-static bool parse_shutdown(const struct call *c, bool *abort_out, struct asked *out)
+static bool parse_shutdown(const struct call *c, bool *abort_out, bool *is_safe_out,
+                           struct asked *out)
 {
-    bool abort = false, save = false, nosave = false, force = false;
+    bool abort = false, save = false, nosave = false, force = false, safe = false, failover = false;
     for (uint32_t i = 1; i < c->argc; i++) {
         if (bytes_is(c->argv[i], "abort"))
             abort = true;
@@ -168,6 +170,10 @@ static bool parse_shutdown(const struct call *c, bool *abort_out, struct asked *
             out->now = true;
         else if (bytes_is(c->argv[i], "force"))
             force = true;
+        else if (bytes_is(c->argv[i], "safe"))
+            safe = true;
+        else if (bytes_is(c->argv[i], "failover"))
+            failover = true;
         else if (bytes_is(c->argv[i], "restart"))
             out->restarts = true;
         else if (bytes_is(c->argv[i], "dryrun") && out->restarts)
@@ -176,8 +182,11 @@ static bool parse_shutdown(const struct call *c, bool *abort_out, struct asked *
             return false;
     }
     *abort_out = abort;
+    *is_safe_out = safe && !force;
+    out->now &= !failover; /* Without NOW, a primary always hands over. */
     out->save = save || (!nosave && !abort && dump_is_due_at_stop());
-    return !(save && nosave) && !(abort && (save || nosave || force || out->now || out->restarts));
+    return !(save && nosave) &&
+           !(abort && (save || nosave || force || safe || failover || out->now || out->restarts));
 }
 
 static void stop_after_handover(struct timer *t)
@@ -250,14 +259,25 @@ static void reply_if_unsaved(struct call *c, void *arg, const struct bytes *part
     mem_free(MEM_NODE, a, sizeof *a);
 }
 
+static bool serves_slots(const struct worker *w)
+{
+    const struct slotmap *m = w->map;
+    uint16_t group = m != NULL ? m->nodes[w->map_me].group : UINT16_MAX;
+    return m != NULL && group < m->groups_count && m->groups[group].primary == w->map_me &&
+           m->groups[group].slots_count > 0;
+}
+
 static void run_shutdown(struct call *c)
 {
-    bool abort;
+    bool abort, is_safe;
     struct asked a = {.from = call_conn(c)->worker->index, .why_not.tag = MEM_NODE};
-    if (!parse_shutdown(c, &abort, &a)) {
+    if (!parse_shutdown(c, &abort, &is_safe, &a)) {
         reply_error(c->reply, ERR_SYNTAX);
     } else if (abort) {
         reply_error(c->reply, "ERR No shutdown in progress.");
+    } else if (is_safe && serves_slots(call_conn(c)->worker)) {
+        reply_error(c->reply, "ERR Errors trying to SHUTDOWN. This primary serves slots: fail over "
+                              "first, or leave out SAFE");
     } else if (a.save || a.restarts || (config.cluster_enabled && !a.now && !node_loading())) {
         handover_exempt[a.from]++;
         /* Use worker 0 only if a dump is needed, because a script may be keeping it busy. */
@@ -280,7 +300,7 @@ static const struct cmd_spec rows[] = {
     {.name = "SAVE", .run_conn = run_save, .arity = 1, .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_NO_ASYNC_LOADING | CMD_NO_MULTI, .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "server", .since = "1.0.0", .complexity = "O(N), N the number of keys", .preset = PRESET_ADMIN,
      .summary = "Saves all keys to an RDB file, and replies when it is written.", .syntax = ""},
     {.name = "SHUTDOWN", .run_conn = run_shutdown, .arity = -1, .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_LOADING | CMD_STALE | CMD_NO_MULTI | CMD_ALLOW_BUSY, .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "server", .since = "1.0.0", .complexity = "O(N), N what is left to write", .preset = PRESET_ADMIN, .traits = TRAIT_STOPS_NODE,
-     .summary = "Flushes the WAL and stops the node, or restarts it with the installed program.", .syntax = "[NOSAVE | SAVE] [NOW] [FORCE] [ABORT] [RESTART [DRYRUN]]"},
+     .summary = "Flushes the WAL and stops the node, or restarts it with the installed program.", .syntax = "[NOSAVE | SAVE] [NOW] [FORCE] [SAFE] [FAILOVER] [ABORT] [RESTART [DRYRUN]]"},
 };
 // clang-format on
 

@@ -77,12 +77,15 @@ bool log_is_wanted(void)
     return config.appendonly && !said_no;
 }
 
+NAMES(version_checks, {"strict", 0}, {"relaxed", 1});
+
 // clang-format off
 static const struct directive rows[] = {
     WORDS("save", "3600 1 300 100 60 10000", LIVE, .check = check_save, .repeats = true, .or_none = true),
     TEXT("dir", config.dir, ".", LIVE, .guarded = true, .denied_loading = true, .check_live = check_live_dir),
     WORDS("dbfilename", "dump.rdb", LIVE, .guarded = true, .check = check_file_name),
     BOOL("rdbcompression", rdb_compression, "yes", LIVE),
+    CHOICE("rdb-version-check", version_checks, "strict", LIVE, .target = &rdb_takes_newer_payloads),
     FLAG("rdbchecksum", "yes", FIXED),
     FLAG("rdb-save-incremental-fsync", "yes", NONE),
     FLAG("rdb-del-sync-files", "no", NONE),

@@ -38,7 +38,8 @@ void config__join(void)
 const struct config_subject *config__subject_of_line(struct bytes word)
 {
     for (const struct config_subject *const *s = config__subjects; *s != NULL; s++)
-        if ((*s)->line_word != NULL && bytes_is(word, (*s)->line_word)) return *s;
+        for (size_t i = 0; i < COUNT_OF((*s)->line_words); i++)
+            if ((*s)->line_words[i] != NULL && bytes_is(word, (*s)->line_words[i])) return *s;
     return NULL;
 }
 

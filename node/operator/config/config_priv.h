@@ -8,7 +8,7 @@
 /* The subjects (groups of settings, see rows.h), terminated by NULL. config__table has all their
  * directives in the same order. */
 extern const struct config_subject *const config__subjects[];
-/* Returns the subject whose line_word is `word`, or NULL. */
+/* Returns the subject that has `word` among its line_words, or NULL. */
 const struct config_subject *config__subject_of_line(struct bytes word);
 extern const struct directive *config__table;
 extern uint32_t config__count;

@@ -95,7 +95,6 @@ static const struct directive rows[] = {
     ANY("min-string-size-avoid-copy-reply", "16384"),
     ANY("min-string-size-avoid-copy-reply-threaded", "65536"),
     ANY("mptcp", "no"),
-    ANY("rdb-version-check", "strict"),
     ANY("rdma-completion-vector", "-1"),
     ANY("rdma-rx-size", "1048576"),
     ANY("repl-mptcp", "no"),

@@ -177,7 +177,7 @@ static bool take_other(const struct bytes *words, int n, const char *where)
 {
     const struct config_subject *subject = config__subject_of_line(words[0]);
     if (subject != NULL) {
-        subject->take_line(words + 1, n - 1, where);
+        subject->take_line(words, n, where);
         return true;
     }
     if (bytes_is(words[0], "rename-command")) {

@@ -85,9 +85,9 @@ struct config_subject {
     void (*settle)(struct buf *why);
     /* Runs after CONFIG SET has changed a directive of any subject. */
     void (*changed)(const struct directive *d);
-    /* The subject handles the lines of a file that begin with this word, and writes them for
+    /* The subject handles the lines of a file that begin with these words, and writes them for
      * CONFIG REWRITE. */
-    const char *line_word;
+    const char *line_words[2];
     void (*take_line)(const struct bytes *words, int n, const char *where);
     void (*write_lines)(struct buf *out);
     void (*rewritten)(void); /* Runs after CONFIG REWRITE has saved those lines. */

@@ -47,10 +47,6 @@ static void reply_unknown_sub(struct conn *c, const struct request *rq)
 
 static void reply_arity(struct conn *c, const struct cmd_spec *spec)
 {
-    if (unlikely(spec->run_conn == multi__exec)) {
-        multi__refuse_exec(c, "wrong number of arguments for 'exec' command");
-        return;
-    }
     size_t start;
     struct reply reply = conn__reply_begin(c, &start);
     reply_errorf(&reply, "ERR wrong number of arguments for '%s' command",

@@ -350,6 +350,9 @@ static void place(struct worker *w, struct conn *c, struct request *rq)
 static void admit_and_place(struct worker *w, struct conn *c, struct request *rq)
 {
     assert_slow(c->waits == 0 && !((c->flags & CONN_MULTI) && (c->flags & CONN_TXN)));
+    if (rq->spec != NULL && unlikely(rq->spec->traits & TRAIT_RUNS_MULTI) && rq->argc > 1 &&
+        !multi__take_conditions(c, rq))
+        return;
     enum admission outcome =
         unlikely(c->flags & CONN_TXN) ? admit_at(ADMIT_TXN, c, rq) : admit__request(w, c, rq);
     bool in_multi = c->flags & CONN_MULTI;

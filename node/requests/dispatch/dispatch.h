@@ -5,6 +5,7 @@
 #define MOON_NODE_REQUESTS_DISPATCH_DISPATCH_H
 
 #include "node/core/worker.h"
+#include "node/requests/dispatch/condition.h"
 #include "shard/engine.h"
 #include "shard/script/script.h"
 
@@ -80,6 +81,10 @@ struct watch_ticket multi_watch_ticket(const struct conn *c);
  * for a command that the user may no longer run. Returns the placeholder of the EXEC's reply. */
 typedef void multi_taker(void *ctx, const struct request *rq, uint8_t proto, const char *denied);
 uint32_t multi_send_away(struct conn *c, multi_taker *each, void *ctx);
+/* Lists the conditions of c's EXEC, each with its read. Call it before multi_send_away(). */
+typedef void multi_condition_taker(void *ctx, const struct request *read,
+                                   struct condition condition, const char *denied);
+void multi_each_condition(struct conn *c, multi_condition_taker *each, void *ctx);
 /* Takes the reply of those commands, drops the watched keys, and runs the connection commands. */
 void multi_come_back(struct conn *c, uint32_t pend, struct bytes wire);
 

@@ -223,6 +223,8 @@ void script__drop_right(struct worker *w); /* Releases the right to roam, if w h
 
 /* ---- MULTI and EXEC (multi.c) */
 /* Queues a command that was admitted. */
+/* Queues the conditions of an EXEC with arguments. Returns false if it has refused the EXEC. */
+bool multi__take_conditions(struct conn *c, const struct request *rq);
 void multi__queue(struct conn *c, const struct request *rq);
 void multi__abort(struct conn *c); /* Notes that a command was refused, so that EXEC will fail. */
 bool multi__writes(const struct conn *c); /* True if a queued command may write. */

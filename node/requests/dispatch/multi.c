@@ -45,33 +45,6 @@
     "OOM this MULTI might change a key that it had no working memory to read, so its remaining "   \
     "writes are skipped. Its earlier writes stay. Ask for less at once"
 
-struct body {
-    size_t log_bytes;
-    /* The number of queued commands, and the number of data commands among them. */
-    uint32_t count, data_count;
-    uint32_t queries;
-    uint32_t flags; /* The flags of all queued commands, or-ed. */
-    bool scripts;
-};
-struct entry {
-    const struct cmd_spec *spec;
-    /* The error to reply if the user lost the right to run the command after it was queued. */
-    const char *denied;
-    uint64_t hash;
-    uint32_t argc, wire_bytes;
-    /* Distance to the next entry. The arguments follow, as message__write_args() writes them. */
-    size_t bytes;
-    uint16_t slot;
-    uint8_t db, proto;
-    uint8_t access; /* Bits of enum exec_access. */
-    /* The entry is a data command, or a query (such as a search) that runs in order with the data
-     * commands. */
-    bool is_data;
-    bool runs_twice; /* It changes the session, here and on the node that runs the data commands. */
-};
-static_assert(sizeof(struct body) % 8 == 0 && sizeof(struct entry) % 8 == 0,
-              "what lies behind is aligned");
-
 /* Assembles an EXEC reply from the replies of data commands and connection commands. */
 struct join {
     struct buf body;
@@ -92,16 +65,6 @@ struct join {
     bool waits; /* The next connection command waits until all earlier ones have replied. */
     struct buf element[];
 };
-
-static struct body *body_of(struct buf *queue)
-{
-    return (struct body *)(void *)queue->data;
-}
-
-static struct entry *entry_at(const struct buf *queue, size_t at)
-{
-    return (struct entry *)(void *)(queue->data + at);
-}
 
 struct multi *multi__state(struct conn *c)
 {
@@ -181,7 +144,7 @@ static uint64_t shards_of(struct worker *w, const struct request *rq)
     return shards;
 }
 
-static void append(struct multi *m, const struct request *rq)
+struct entry *multi__add_entry(struct multi *m, const struct request *rq)
 {
     assert(m->queue.len >= sizeof(struct body) && !m->aborted);
     size_t args = message__args_bytes(rq->argv, rq->argc);
@@ -196,6 +159,12 @@ static void append(struct multi *m, const struct request *rq)
                         .is_data = rq->spec->spread != SPREAD_CONN};
     message__write_args((uint8_t *)(e + 1), rq->argv, rq->argc);
     m->queue.len += bytes;
+    return e;
+}
+
+static void append(struct multi *m, const struct request *rq)
+{
+    const struct entry *e = multi__add_entry(m, rq);
     struct body *b = body_of(&m->queue);
     b->count++;
     b->flags |= rq->spec->flags;
@@ -309,8 +278,6 @@ bool multi__writes(const struct conn *c)
     return body_of(&multi_of(c)->queue)->flags & MAY_WRITE;
 }
 
-static struct request request_of(struct worker *w, const struct entry *e);
-
 void multi_each_of_exec(struct conn *c, const struct request *rq, multi_visit *each, void *ctx)
 {
     struct worker *w = c->worker;
@@ -319,7 +286,7 @@ void multi_each_of_exec(struct conn *c, const struct request *rq, multi_visit *e
     const struct buf *queue = &multi_of(c)->queue;
     for (size_t at = sizeof(struct body); at < queue->len; at += entry_at(queue, at)->bytes) {
         struct arena_mark mark = arena_mark(&w->args);
-        struct request queued = request_of(w, entry_at(queue, at));
+        struct request queued = multi__request_of(w, entry_at(queue, at));
         each(c, &queued, ctx);
         arena_rewind(&w->args, mark);
     }
@@ -332,7 +299,7 @@ void multi_readdress(struct conn *c)
     if (!(c->flags & CONN_MULTI) || m->aborted) return;
     for (size_t at = sizeof(struct body); at < m->queue.len; at += entry_at(&m->queue, at)->bytes) {
         struct arena_mark mark = arena_mark(&w->args);
-        struct request rq = request_of(w, entry_at(&m->queue, at));
+        struct request rq = multi__request_of(w, entry_at(&m->queue, at));
         if (request_has_key(&rq))
             entry_at(&m->queue, at)->slot = rq.key.slot = slot_of_key(rq.key.name);
         m->keys |= shards_of(w, &rq);
@@ -388,14 +355,14 @@ static bool admit_all(struct cross *cross, struct buf *queue, struct reply *repl
 }
 
 /* Rebuilds a queued request. Its argv is in w->args until the caller rewinds that. */
-static struct request request_of(struct worker *w, const struct entry *e)
+struct request multi__request_of(struct worker *w, const struct entry *e)
 {
     const uint8_t *lengths = (const uint8_t *)(e + 1);
     struct bytes *argv = arena_alloc(&w->args, e->argc * sizeof *argv);
     message__read_args(lengths, argv, e->argc);
     struct request rq = {.spec = e->spec,
                          .argv = argv,
-                         .argc = e->argc,
+                         .argc = e->condition != NO_CONDITION ? 2 : e->argc,
                          .wire_bytes = e->wire_bytes,
                          .key = {.hash = e->hash, .slot = e->slot, .db = e->db},
                          .access = e->access};
@@ -485,7 +452,7 @@ static void run_data(struct worker *w, struct conn *c, const struct entry *e, st
 {
     assert(e->is_data);
     struct arena_mark mark = arena_mark(&w->args);
-    struct request rq = request_of(w, e);
+    struct request rq = multi__request_of(w, e);
     size_t start = out->len, cap = out->cap;
     struct reply reply = {.out = out, .proto = e->proto};
     const char *error = refusal_of(c, e, &rq, run, cap);
@@ -538,7 +505,7 @@ static void run_body(struct conn *c, struct multi *m, struct reply *reply)
     bool changed = watched_changed(s, m->watched, m->watcher) || (m->watched != 0 && m->is_spoiled);
     if (changed && !planted(WATCH_UNCHECKED)) {
         reply_null_array(reply);
-    } else if (admit_all(s, &m->queue, reply)) {
+    } else if (multi__conditions_hold(c, reply) && admit_all(s, &m->queue, reply)) {
         reply_array(reply, b->data_count);
         bool is_tenant = c->unread.tenant != 0;
         if (unlikely(is_tenant)) allowance_begin_effects();
@@ -642,7 +609,7 @@ bool multi_neighbour(struct conn *c, int32_t distance, struct request *out)
     if (place < 0 || place >= j->count) return false;
     while (place-- > 0)
         at += entry_at(&j->body, at)->bytes;
-    *out = request_of(c->worker, entry_at(&j->body, at));
+    *out = multi__request_of(c->worker, entry_at(&j->body, at));
     return true;
 }
 
@@ -682,7 +649,7 @@ static void run_conn(struct conn *c, uint32_t number, uint32_t i, const struct e
     struct join *j = conn_pend_at(c, number)->join;
     struct reply reply = {.out = &j->element[i], .proto = c->session.proto};
     struct arena_mark mark = arena_mark(&w->args);
-    struct request rq = request_of(w, e);
+    struct request rq = multi__request_of(w, e);
     multi_of(c)->element = i;
     c->in_exec = true;
     w->running = c;
@@ -792,7 +759,7 @@ static void follow_session(struct conn *c, struct entry *e, struct session *s)
 {
     if (e->spec->follow == NULL) return;
     struct arena_mark mark = arena_mark(&c->worker->args);
-    struct request rq = request_of(c->worker, e);
+    struct request rq = multi__request_of(c->worker, e);
     struct reply muted = {.muted = true};
     struct call call = {
         .spec = rq.spec, .argv = rq.argv, .argc = rq.argc, .reply = &muted, .conn = c};
@@ -801,10 +768,10 @@ static void follow_session(struct conn *c, struct entry *e, struct session *s)
 }
 
 /* Checks the ACL again, because rights may have changed since the command was queued. */
-static void check_again(struct conn *c, struct entry *e, const struct session *s)
+void multi__check_again(struct conn *c, struct entry *e, const struct session *s)
 {
     struct arena_mark mark = arena_mark(&c->worker->args);
-    struct request rq = request_of(c->worker, e);
+    struct request rq = multi__request_of(c->worker, e);
     e->denied = authority->recheck(c, s->user, &rq);
     arena_rewind(&c->worker->args, mark);
 }
@@ -816,10 +783,11 @@ static void fill_in(struct conn *c, struct multi *m)
     struct body *b = body_of(&m->queue);
     for (size_t at = sizeof *b; at < m->queue.len; at += entry_at(&m->queue, at)->bytes) {
         struct entry *e = entry_at(&m->queue, at);
+        if (e->condition != NO_CONDITION) break;
         e->db = s.db;
         e->proto = s.proto;
         e->access = s.access;
-        if (unlikely(!acl_may_all(s.user))) check_again(c, e, &s);
+        if (unlikely(!acl_may_all(s.user))) multi__check_again(c, e, &s);
         if (e->spec->spread == SPREAD_CONN && e->denied == NULL) follow_session(c, e, &s);
     }
 }
@@ -870,7 +838,7 @@ static bool is_served_here(const struct worker_module *by, struct conn *c, struc
     for (size_t at = sizeof(struct body); served && at < m->queue.len;) {
         struct entry *e = entry_at(&m->queue, at);
         struct arena_mark mark = arena_mark(&w->args);
-        struct request rq = request_of(w, e);
+        struct request rq = multi__request_of(w, e);
         served = by->admit_exec(c, &rq, &slot, reply);
         arena_rewind(&w->args, mark);
         at += e->bytes;
@@ -901,7 +869,7 @@ uint32_t multi_send_away(struct conn *c, multi_taker *each, void *ctx)
     for (size_t at = sizeof *b; at < m->queue.len; at += entry_at(&m->queue, at)->bytes) {
         const struct entry *e = entry_at(&m->queue, at);
         struct arena_mark mark = arena_mark(&c->worker->args);
-        struct request rq = request_of(c->worker, e);
+        struct request rq = multi__request_of(c->worker, e);
         if (e->is_data || e->runs_twice) each(ctx, &rq, e->proto, e->denied);
         arena_rewind(&c->worker->args, mark);
     }
@@ -963,7 +931,7 @@ static bool awaits_index(struct conn *c, const struct buf *queue)
     for (size_t at = sizeof(struct body); at < queue->len; at += entry_at(queue, at)->bytes) {
         if (!ask_is_query(entry_at(queue, at)->spec)) continue;
         struct arena_mark mark = arena_mark(&w->args);
-        struct request rq = request_of(w, entry_at(queue, at));
+        struct request rq = multi__request_of(w, entry_at(queue, at));
         rq.key.db = c->session.db;
         waits |= ask_awaits_index(w, &rq);
         arena_rewind(&w->args, mark);
@@ -993,7 +961,7 @@ static bool keeps_order(struct worker *w, const struct buf *queue, struct reply 
         const struct entry *e = entry_at(queue, at);
         at += e->bytes;
         if (e->denied != NULL || (e->is_data ? late.len == 0 : !ask_is_query(e->spec))) continue;
-        struct request rq = request_of(w, e);
+        struct request rq = multi__request_of(w, e);
         const struct request *query = (const void *)late.data;
         for (size_t i = 0; e->is_data && kept && i < late.len / sizeof rq; i++) {
             kept = !ask_may_be_changed(w, &query[i], &rq);
@@ -1094,6 +1062,7 @@ static void run_multi(struct call *call)
     m->queue.len = 0;
     buf_add(&m->queue, &head, sizeof head);
     m->keys = 0;
+    m->has_conditions = false;
     m->aborted = m->lacks_watch;
     c->flags |= CONN_MULTI;
     reply_ok(call->reply);
@@ -1116,7 +1085,7 @@ static void run_discard(struct call *call)
 #define QUICK (FLAGS | CMD_FAST | CMD_ALLOW_BUSY)
 static const struct cmd_spec rows[] = {
     {.name = "DISCARD", .run_conn = run_discard, .arity = 1, .flags = QUICK | CMD_AT_ONCE, ROW, .preset = PRESET_SESSION, .proxy = VIA_DISCARD, .traits = TRAIT_ENDS_MULTI, .since = "2.0.0", .complexity = "O(N), N the number of queued commands", .summary = "Discards the queued commands and unwatches all keys.", .syntax = ""},
-    {.name = "EXEC", .run_conn = multi__exec, .arity = 1, .flags = FLAGS | CMD_SKIP_SLOWLOG | CMD_AT_ONCE, ROW, .preset = PRESET_SESSION, .proxy = VIA_EXEC, .traits = TRAIT_RUNS_MULTI | TRAIT_ENDS_MULTI, .since = "1.2.0", .complexity = "Depends on the commands in the transaction", .summary = "Runs the queued commands, unless a watched key changed.", .syntax = ""},
+    {.name = "EXEC", .run_conn = multi__exec, .arity = -1, .flags = FLAGS | CMD_SKIP_SLOWLOG | CMD_AT_ONCE, ROW, .preset = PRESET_SESSION, .proxy = VIA_EXEC, .traits = TRAIT_RUNS_MULTI | TRAIT_ENDS_MULTI, .since = "1.2.0", .complexity = "Depends on the commands in the transaction", .summary = "Runs the queued commands, unless a watched key changed or a condition is false.", .syntax = "[<IFEQ key value | IFNE key value | NX key | XX key> [<IFEQ key value | IFNE key value | NX key | XX key> ...]]"},
     {.name = "MULTI", .run_conn = run_multi, .arity = 1, .flags = QUICK | CMD_AT_ONCE, ROW, .preset = PRESET_SESSION, .txn = IN_TXN_NESTED, .traits = TRAIT_BEGINS_MULTI | TRAIT_KEEPS_CACHING, .since = "1.2.0", .complexity = "O(1)", .summary = "Begins a transaction: commands are queued until EXEC.", .syntax = ""},
     {.name = "UNWATCH", .run_conn = watch__run_unwatch, .arity = 1, .flags = QUICK, ROW, .preset = PRESET_SESSION, .proxy = VIA_UNWATCH, .since = "2.2.0", .complexity = "O(1)", .summary = "Unwatches all keys.", .syntax = ""},
     {.name = "WATCH", .run_conn = watch__run, .arity = -2, .flags = CMD_NO_VALUE | QUICK | CMD_AT_ONCE, ROW, .keys = {1, -1, 1}, .key_flags = KEY_RO, .preset = PRESET_ADMIN, .txn = IN_TXN_NESTED, .workspace = IN_WS_KEYS, .proxy = VIA_WATCH, .traits = TRAIT_ASKS_SHARDS, .since = "2.2.0", .complexity = "O(1) for every key", .summary = "Makes the next EXEC abort if one of the keys changes first.", .syntax = "key [key ...]"},

@@ -4,7 +4,6 @@
 #include "shard/base/memory/budget.h"
 #include "shard/db/cursor.h"
 
-#define COUNT_PRESET 10 /* The default COUNT of SCAN, as in shard/cmd/scan_args.c. */
 #define HEAD_BYTES 128u /* Room for a cursor and the lengths of arrays. */
 
 size_t dispatch_wire_head(struct bytes wire, int64_t *count_out)
@@ -109,13 +108,13 @@ static uint32_t shard_of_cursor(uint64_t cursor)
 static uint32_t first_shard(const struct request *rq)
 {
     uint64_t cursor;
-    return num_parse_u64(rq->argv[1], &cursor) ? shard_of_cursor(cursor) : 0;
+    return num_parse_u64(rq->argv[spec_cursor_at(rq->spec)], &cursor) ? shard_of_cursor(cursor) : 0;
 }
 
 /* Returns the last COUNT given. The command itself refuses one that is not a number. */
 static int64_t count_of(const struct request *rq)
 {
-    int64_t count = COUNT_PRESET, v;
+    int64_t count = spec_scan_count(rq->spec), v;
     for (uint32_t i = 2; i + 1 < rq->argc; i += 2)
         if (bytes_is(rq->argv[i], "COUNT") && num_parse_i64(rq->argv[i + 1], &v)) count = v;
     return count;
@@ -155,6 +154,7 @@ static void run_scan(struct cross *s, const struct request *rq, struct reply *re
     assert_slow(rq->argc >= 2 && (s->held >> first_shard(rq) & 1));
     struct arena_mark mark = arena_mark(&s->home->scratch);
     struct bytes *argv = arena_alloc(&s->home->scratch, (rq->argc + 2) * sizeof *argv);
+    struct bytes *place = &argv[spec_cursor_at(rq->spec)];
     struct buf answer = {.tag = MEM_REPLY}, keys = {.tag = MEM_REPLY};
     struct reply one = {.out = &answer, .proto = reply->proto};
     struct request next = *rq;
@@ -173,7 +173,7 @@ static void run_scan(struct cross *s, const struct request *rq, struct reply *re
             break;
         }
         found += take_keys(buf_bytes(&answer), &cursor, &keys);
-        argv[1] = bytes_view(cursor_text, num_format_u64(cursor_text, cursor));
+        *place = bytes_view(cursor_text, num_format_u64(cursor_text, cursor));
         uint32_t then = shard_of_cursor(cursor);
         if (cursor == 0 || then == shard || found >= wanted || !(s->mask >> then & 1)) break;
         argv[rq->argc + 1] = bytes_view(left_text, num_format_i64(left_text, wanted - found));
@@ -185,7 +185,7 @@ static void run_scan(struct cross *s, const struct request *rq, struct reply *re
     buf_free(&answer);
     if (!reply->errored && takes_copy(reply, keys.len)) {
         reply_array(reply, 2);
-        reply_bulk(reply, argv[1]);
+        reply_bulk(reply, *place);
         reply_array(reply, found);
         reply_raw(reply, buf_bytes(&keys));
     }

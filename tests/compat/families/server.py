@@ -1,6 +1,8 @@
 """The server commands."""
 
 INFO_DIFFERENCES = {
+    ("cluster|replicate", "arity"): "Moon takes NO ONE, as Valkey does",
+    ("exec", "arity"): "Moon takes conditions, as Valkey does",
     ("readonly", "arity"): "Moon takes MAXLAG and AFTER",
     ("cluster|migration", "arity"): "its STATUS needs no further word",
     ("cluster|migration", "flags"): "scripts may not call it",

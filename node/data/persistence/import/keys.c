@@ -72,6 +72,7 @@ static enum rc put(struct build *b, const struct db_key *key, struct record *r)
     const struct rdb_file *f = &b->rdb;
     int64_t now_ms = reactor_now_ms(&s->reactor);
     db_touch(r, now_ms, &s->rng);
+    if (f->is_blessed) r->flags |= RECORD_BLESSED;
     if (f->idle_s >= 0) db_set_idle(r, (uint64_t)f->idle_s * 1000, now_ms);
     if (f->frequency >= 0) db_set_frequency(r, (uint8_t)f->frequency, now_ms);
     enum rc rc = store(b, key, r);

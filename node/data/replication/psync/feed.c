@@ -170,13 +170,14 @@ static void on_value(const struct db_key *key, const struct record *r, bool begi
     mine.in_engine = begins && !is_stream;
 }
 
-static void on_fields_expire(const struct db_key *key, const struct bytes *fields, uint32_t count)
+static void on_fields_expire(const struct db_key *key, enum value_type type,
+                             const struct bytes *fields, uint32_t count)
 {
     size_t bytes = key->name.len;
     if (is_muted() || count == 0) return;
     for (uint32_t i = 0; i < count; i++)
         bytes += fields[i].len;
-    if (make_room(bytes)) translate_hdel(collect(key->db), key->name, fields, count);
+    if (make_room(bytes)) translate_expired(collect(key->db), key->name, type, fields, count);
 }
 
 static void on_trimmed(const struct db_key *key, const struct record *r, struct bytes ids,

@@ -188,7 +188,8 @@ static bool take_key(struct receiver *r)
                            .expire_ms = f->expire_ms,
                            .idle_s = f->idle_s,
                            .frequency = (int16_t)f->frequency,
-                           .type = f->type};
+                           .type = f->type,
+                           .is_blessed = f->is_blessed};
     uint32_t shard = slot_shard(k.key.slot, node.shards);
     if (r->batch[shard] == NULL) r->batch[shard] = staging_batch_new(&r->load);
     struct staged_batch *b = r->batch[shard];

@@ -72,25 +72,19 @@ static bool wants(uint8_t db, const struct record *r)
     return false;
 }
 
-/* Saves a hash without its field TTLs, for which Redis 7.0, Redis 7.4 and Valkey share no RDB
+/* Saves a hash or set without the TTLs of its elements, for which Redis 7.0, Redis 7.4 and Valkey share no RDB
  * type. The TTLs are sent as commands in the stream. The key has not changed since the snapshot
  * began, so those commands precede every later change to it. */
 static void save_without_times(struct buf *out, int32_t *db, const struct snap_key *k)
 {
     const struct record *r = k->record;
-    char field_text[NUM_I64_TEXT_MAX], value_text[NUM_I64_TEXT_MAX];
-    struct bytes field, value;
-    struct hash_iter it;
-    struct record *plain = hash_try_new(record_key(r), record_expire_ms(r));
+    struct record *plain = record_try_new_blob(record_key(r), record_type(r), ENC_LISTPACK,
+                                               BYTES_LIT(""), record_expire_ms(r));
     if (plain == NULL) mem_die(record_key(r).len);
+    plain->flags |= r->flags & RECORD_BLESSED;
     rdb_save_key(out, db, k->db, plain, (struct rdb_use){.idle_s = -1, .frequency = -1});
     record_free(plain);
-    rdb_add_length(out, hash_len(r));
-    hash_iter_start(r, &it);
-    while (hash_iter_next(&it, field_text, value_text, &field, &value)) {
-        rdb_add_text(out, field);
-        rdb_add_text(out, value);
-    }
+    rdb_save_without_times(out, r);
     feed_field_times(k->db, r);
 }
 
@@ -98,8 +92,7 @@ static bool save_piece(struct snap_out *to, struct buf *out, int32_t *db, struct
 {
     bool more = false;
     rdb_plain_below = PLAIN_BELOW;
-    if (snapshot.form == FORM_PORTABLE && record_type(k->record) == VALUE_HASH &&
-        hash_times(k->record) > 0)
+    if (snapshot.form == FORM_PORTABLE && (k->record->flags & RECORD_TIMED))
         save_without_times(out, db, k);
     else
         more = snapshot.rdb.piece(to, out, db, k);

@@ -176,6 +176,7 @@ static enum rc build_key(struct shard *s, struct staged_key *k, struct rdb_in *i
     in->at = end;
     if (r == NULL) return RC_OK;
     db_touch(r, now_ms, &s->rng);
+    if (k->is_blessed) r->flags |= RECORD_BLESSED;
     if (k->idle_s >= 0) db_set_idle(r, (uint64_t)k->idle_s * 1000, now_ms);
     if (k->frequency >= 0) db_set_frequency(r, (uint8_t)k->frequency, now_ms);
     if (!is_in_place() && arrival_begin(&builders[s->index].arrival, s, &k->key, r)) return RC_OK;

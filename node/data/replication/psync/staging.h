@@ -15,6 +15,7 @@ struct staged_key {
     int64_t expire_ms, idle_s;
     int16_t frequency;
     uint8_t type;
+    bool is_blessed;
 };
 struct staging_load { /* The state of one load. It must live until `batches` is 0. */
     const atomic_bool *cancelled;

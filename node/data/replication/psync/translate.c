@@ -123,10 +123,18 @@ static bool add_restore(struct buf *out, struct bytes key, const struct record *
     return ok;
 }
 
+static bool add_blessing(struct buf *out, struct bytes key, struct bytes verb)
+{
+    COMMAND(out, TRY, WORD("BLESS"), verb, key, WORD("NO-EVICT"));
+    return true;
+}
+
 bool translate_value(struct buf *out, struct bytes key, const struct record *r)
 {
-    if (!record_is_engine(r)) return add_restore(out, key, r, WORD(""));
-    return !replication_opts.sends_modules || add_restore(out, key, r, WORD(NOT_MOON_SCRIPT));
+    if (record_is_engine(r))
+        return !replication_opts.sends_modules || add_restore(out, key, r, WORD(NOT_MOON_SCRIPT));
+    return add_restore(out, key, r, WORD("")) &&
+           (!(r->flags & RECORD_BLESSED) || add_blessing(out, key, WORD("SET")));
 }
 
 /* ---- Translating the effects on engines' values. */
@@ -180,23 +188,23 @@ static bool add_rename(struct buf *out, const struct effect *e)
     return true;
 }
 
-/* ---- TTLs of hash fields */
+/* ---- TTLs of hash fields and set members */
 
-void translate_hdel(struct buf *out, struct bytes key, const struct bytes *fields, uint32_t count)
+void translate_expired(struct buf *out, struct bytes key, enum value_type type,
+                       const struct bytes *names, uint32_t count)
 {
     assert(count > 0);
-    COMMAND_WITH(out, fields, count, WORD("HDEL"), key);
+    COMMAND_WITH(out, names, count, type == VALUE_SET ? WORD("SREM") : WORD("HDEL"), key);
 }
 
-static void add_times(struct buf *out, struct bytes key, struct bytes time,
-                      const struct bytes *fields, uint32_t count)
+static void add_times(struct buf *out, const struct record *r, int64_t time_ms, struct bytes name)
 {
-    assert(count > 0 && count <= TRY_FIELDS_MAX);
-    COMMAND_WITH(out, fields, count, TRY, WORD("HPEXPIREAT"), key, time, WORD("FIELDS"),
-                 NUMBER(count));
+    bool is_set = record_type(r) == VALUE_SET;
+    COMMAND(out, TRY, is_set ? WORD("SPEXPIREAT") : WORD("HPEXPIREAT"), record_key(r),
+            NUMBER(time_ms), is_set ? WORD("MEMBERS") : WORD("FIELDS"), WORD("1"), name);
 }
 
-/* Sends a whole hash with its TTLs, if a command for each of `count` fields would repeat a long key
+/* Sends a whole hash or set with its TTLs, if a command for each of `count` fields would repeat a long key
  * for far more bytes than the hash has. Returns false if those commands are needed. */
 static bool sends_hash_instead(struct buf *out, const struct record *hash, uint64_t count)
 {
@@ -205,30 +213,26 @@ static bool sends_hash_instead(struct buf *out, const struct record *hash, uint6
            add_restore(out, key, hash, WORD(TRY_SCRIPT));
 }
 
-void translate_field_times(struct buf *out, const struct record *hash)
+void translate_field_times(struct buf *out, const struct record *r)
 {
-    assert(record_type(hash) == VALUE_HASH);
-    if (sends_hash_instead(out, hash, hash_times(hash))) return;
+    if (sends_hash_instead(out, r, timed_count(r))) return;
     struct hash_times_iter it;
-    struct bytes field;
+    struct bytes name;
     int64_t time_ms;
-    hash_times_start(hash, &it);
-    while (hash_times_next(&it, &field, &time_ms))
-        add_times(out, record_key(hash), NUMBER(time_ms), &field, 1);
+    for (timed_start(r, &it); hash_times_next(&it, &name, &time_ms);)
+        add_times(out, r, time_ms, name);
 }
 
-/* Translates HPEXPIREAT and HPERSIST, whose arguments are: key [ms] FIELDS n field …. The form
- * without fields is an expiry, which translate_hdel() has already sent. */
-static bool add_changed_times(struct buf *out, const struct effect *e)
+/* Translates HPEXPIREAT, HPERSIST and their twins for sets: key [ms] FIELDS n field …, where the count is
+ * at `count_at`. The form without fields is an expiry, which translate_expired() has already sent. */
+static bool add_changed_times(struct buf *out, const struct effect *e, uint32_t count_at)
 {
-    bool persists = e->head->opcode == OP_HPERSIST;
-    for (uint32_t i = persists ? 3 : 4; i < e->argc; i += TRY_FIELDS_MAX) {
+    struct bytes words[8] = {TRY, bytes_of(e->shard->by_opcode[e->head->opcode]->name)};
+    memcpy(words + 4, e->args, count_at * sizeof *words);
+    for (uint32_t i = count_at + 1; i < e->argc; i += TRY_FIELDS_MAX) {
         uint32_t n = e->argc - i < TRY_FIELDS_MAX ? e->argc - i : TRY_FIELDS_MAX;
-        if (persists)
-            COMMAND_WITH(out, e->args + i, n, TRY, WORD("HPERSIST"), e->args[0], WORD("FIELDS"),
-                         NUMBER(n));
-        else
-            add_times(out, e->args[0], e->args[1], e->args + i, n);
+        words[4 + count_at] = NUMBER(n);
+        add_command(out, words, 5 + count_at, e->args + i, n);
     }
     return true;
 }
@@ -241,7 +245,7 @@ static bool add_hsetex(struct buf *out, const struct effect *e)
     if (hash == NULL || sends_hash_instead(out, hash, (e->argc - 4) / 2)) return true;
     for (uint32_t i = 4; i < e->argc; i += 2) {
         int64_t time_ms = hash_time(hash, e->args[i]);
-        if (time_ms >= 0) add_times(out, e->args[0], NUMBER(time_ms), &e->args[i], 1);
+        if (time_ms >= 0) add_times(out, hash, time_ms, e->args[i]);
     }
     return true;
 }
@@ -544,7 +548,9 @@ static bool add_effect(struct buf *out, const struct effect *e, enum opcode op)
     case OP_SADD: case OP_SREM: case OP_ZADD: case OP_ZREM: case OP_ZREMRANGEBYRANK:
     case OP_HSET: case OP_HDEL: case OP_HINCRBY: case OP_XDEL: case OP_XACK:
         return add_as_it_is(out, e);
-    case OP_HPEXPIREAT: case OP_HPERSIST: return add_changed_times(out, e);
+    case OP_HPEXPIREAT: case OP_SPEXPIREAT: return add_changed_times(out, e, 3);
+    case OP_HPERSIST: case OP_SPERSIST: return add_changed_times(out, e, 2);
+    case OP_BLESS: return add_blessing(out, e->args[0], e->args[1]);
     case OP_HSETEX: return add_hsetex(out, e);
     case OP_XADD: case OP_XTRIM: return add_xadd(out, e);
     case OP_XSETID: return add_xsetid(out, e);

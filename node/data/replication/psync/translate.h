@@ -31,8 +31,9 @@ struct effect { /* An effect that has just run: the key is still as the effect l
 MUST_CHECK bool translate_effect(struct buf *out, const struct effect *e);
 MUST_CHECK bool translate_value(struct buf *out, struct bytes key, const struct record *r);
 void translate_select(struct buf *out, uint8_t db);
-void translate_hdel(struct buf *out, struct bytes key, const struct bytes *fields, uint32_t count);
-void translate_field_times(struct buf *out, const struct record *hash);
+void translate_expired(struct buf *out, struct bytes key, enum value_type type,
+                       const struct bytes *names, uint32_t count);
+void translate_field_times(struct buf *out, const struct record *r);
 /* Emits the commands that make Redis 7 trim these stream entries (shard_tap.trimmed). A Moon
  * replica has already trimmed them by then. */
 void translate_trimmed(struct buf *out, const struct record *r, struct bytes ids, bool delref);

@@ -350,3 +350,16 @@ def test_a_damaged_log_is_refused(log, tmp_path, spoil, told):
     shutil.copytree(log[0], tmp_path / "appendonlydir")
     spoil(sorted((tmp_path / "appendonlydir").iterdir()))
     assert told in refusal(tmp_path)
+
+
+@pytest.mark.parametrize("head, unknown", [(b"REDIS0016", 33), (b"VALKEY081", 24)])
+def test_a_newer_dump_is_read_up_to_its_first_unknown_type(tmp_path, head, unknown):
+    for name, more in (("known", b""), ("unknown", bytes([unknown]) + b"\x01k\x00")):
+        (tmp_path / name).mkdir()
+        (tmp_path / name / "dump.rdb").write_bytes(head + b"\x00\x04city\x04Oslo" + more + b"\xff" + bytes(8))
+    with pytest.raises(StartFailed, match=f"0x{unknown:02x}.*does not know"), start_moon(folder=tmp_path / "unknown"):
+        pass
+    with start_moon(folder=tmp_path / "known") as node:
+        c, payload = node.client(), b"\x00\x01v" + int(head[-3:]).to_bytes(2, "little") + bytes(8)
+        assert c.call("GET", "city") == b"Oslo" and "version" in str(c.pipeline([("RESTORE", "k", 0, payload)])[0])
+        assert c.pipeline([("CONFIG", "SET", "rdb-version-check", "relaxed"), ("RESTORE", "k", 0, payload), ("GET", "k")]) == [b"OK", b"OK", b"v"]

@@ -48,7 +48,11 @@ function UserForm({ user, onDone }: { user?: User; onDone: () => void }) {
 }
 
 export function Users() {
-  const users = useQuery(async () => list(await call("ACL", "LIST")).map(parseUser));
+  const users = useQuery(async () =>
+    list(await call("ACL", "LIST"))
+      .filter((line) => text(line).startsWith("user "))
+      .map(parseUser),
+  );
   const edit = (user?: User) => openDialog(user ? `User ${user.name}` : "New user", <UserForm user={user} onDone={users.reload} />);
   const remove = ({ name }: User) =>
     confirmCommand("Delete this user", "Its connections are closed.", ["ACL", "DELUSER", name], users.reload);
