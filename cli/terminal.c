@@ -23,6 +23,8 @@ static const char *erase_rest(void)
 void cli_progress(const char *fmt, ...)
 {
     static double next_s;
+    /* A job's processes share one pipe, and an unfinished line would hide the next message. */
+    if (cli_is_job()) return;
     bool for_console = getenv("MOONCTL_PROGRESS") != NULL;
     if (next_s == 0) next_s = cli_now_s() + !for_console;
     if (cli_now_s() < next_s) return;

@@ -157,6 +157,10 @@ def test_a_whole_copy_outlasts_a_new_one(tmp_path):
         assert info(second)["aside_copies"] == "1"
         with first.client() as a, second.client() as b:
             assert contents(a, databases=1) == contents(b, databases=1)
+        done("import", "cutover", "--force", *at(second))
+        call(second, "FLUSHALL")
+        done("data", "restore", tmp_path, os.listdir(tmp_path / "aside")[0], "--merge", "--yes", *at(second))
+        assert call(second, "KEYS", "*") == [b"old"]
 
 
 def test_the_backups_move_with_the_leader(tmp_path):

@@ -122,7 +122,8 @@ def test_an_import_ends_when_it_has_missed_the_replacement_of_all_nodes(tmp_path
             done("node", "remove", address(first), "-p", second.port, "--yes")
             run.process.send_signal(signal.SIGCONT)
             assert run.process.wait(60) == 5 and "all nodes that it knew have left the source" in run.said()
-        assert set(there.call("MGET", *KEYS)) == {b"first"}
+        with follow(tmp_path, second, site, "--replace", "--yes"):  # The stream has deleted the keys that moved.
+            assert set(there.call("MGET", *KEYS)) == {b"first"}
 
 
 def test_a_second_site_waits_for_a_node_that_is_still_joining(tmp_path):
