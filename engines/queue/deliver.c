@@ -3,6 +3,7 @@
 #include "engines/queue/edit.h"
 #include "engines/workspace/workspace.h"
 #include "shard/cmd/stream_args.h"
+#include "shard/exec/links.h"
 #include "shard/exec/reply_room.h"
 
 #define ERR_LEASE_EXPIRED                                                                          \
@@ -133,6 +134,8 @@ void queue_run_peek(struct exec *x)
 
 /* ---- ACK, NACK, EXTEND */
 
+bool (*_Atomic queue_is_in_txn)(const struct exec *x);
+
 enum verb { ACK, NACK, EXTEND };
 struct receipt {
     uint64_t id;       /* 0 if no message can have the id that the client gave. */
@@ -161,11 +164,12 @@ static bool is_leased(const struct message *m)
 
 /* Returns true if the receipt is stale. An ACK after the lease has expired is still accepted until
  * the message is redelivered: the work is done, and refusing would only cause it to be done
- * twice. */
+ * twice. A TXN would commit its work although it has settled nothing, so there the message must still
+ * be leased. */
 static bool has_lost_lease(const struct queue_edit *e, enum verb verb, struct receipt r)
 {
-    if (e->q == NULL || (verb == ACK && r.delivery == 0)) return false;
-    const struct message *m = queue_find(e->q, r.id);
+    const struct message *m = e->q != NULL ? queue_find(e->q, r.id) : NULL;
+    if (!is_leased(m) && exec_in_txn(e->x) && queue_is_in_txn(e->x)) return true;
     if (m != NULL && r.delivery != 0 && r.delivery != m->head.deliveries) return true;
     return verb != ACK && is_leased(m) && m->head.due_ms <= e->x->now_ms;
 }

@@ -97,6 +97,9 @@ struct queue_hooks {
 };
 /* Set before data is loaded. It stays NULL in programs that only read queues. */
 extern const struct queue_hooks *queue_hooks;
+/* For a command on a draft: true if that is a TXN's, and not that of a MULTI or script across nodes.
+ * engines/txn sets it. */
+extern bool (*_Atomic queue_is_in_txn)(const struct exec *x);
 
 static inline struct queue *queue_of(struct engine_value *v)
 {

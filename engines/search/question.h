@@ -147,4 +147,10 @@ bool answer_trace(struct engine_state *e, struct engine_answer *a, struct asked 
                   uint32_t budget_us);
 bool answer_spell(struct engine_state *e, struct engine_answer *a, uint32_t budget_us);
 
+/* True once the client has disconnected. A script has no connection either, but takes its reply. */
+static inline bool is_abandoned(const struct call *c)
+{
+    return c->conn == NULL && c->reply->muted;
+}
+
 #endif

@@ -808,7 +808,7 @@ static bool check(const struct engine_state *e, struct buf *why)
 
 // clang-format off
 #define CHANGES .flags = CMD_WRITE | CMD_DENYOOM, .spread = SPREAD_EVERY_OK, .group = "search", .since = "1.0.0"
-#define ASKS .flags = CMD_READONLY, .spread = SPREAD_CONN, .group = "search", .since = "1.0.0"
+#define ASKS .flags = CMD_READONLY, .spread = SPREAD_CONN, .script = IN_SCRIPT_RUNS, .group = "search", .since = "1.0.0"
 #define DROPS .flags = CMD_WRITE | CMD_SHRINKS, .spread = SPREAD_EVERY_OK, .group = "search", .since = "1.0.0", .preset = PRESET_SEARCH, .txn = IN_TXN_REFUSED, .proxy = VIA_CATALOG, .temporal = HISTORY_RECORDED, .rights = NEEDS_SEARCH_DD
 #define SUGGESTS .acl = ACL_SEARCH, .keys = {1, 1, 1}, .spread = SPREAD_KEY, .group = "search", .since = "1.0.0"
 static const struct cmd_spec rows[] = {
@@ -846,7 +846,7 @@ static const struct cmd_spec rows[] = {
      .complexity = "O(log N), N the documents; O(N) if not all have the prefix", .summary = "Returns the nearest document under a prefix if it is near enough, else the nearest of all.",
      .syntax = "index-name prefix query THRESHOLD distance [FALLBACK KNN k] [FILTER query] [RETURN count field [field ...]] [LIMIT offset count] "
                "PARAMS count name value [name value ...]"},
-    {.name = "FT.COMPACT", .run_conn = search__run_compact, .arity = 2, ASKS, .preset = PRESET_SEARCH, .txn = IN_TXN_PLAIN,
+    {.name = "FT.COMPACT", .run_conn = search__run_compact, .arity = 2, .flags = CMD_READONLY, .spread = SPREAD_CONN, .group = "search", .since = "1.0.0", .preset = PRESET_SEARCH, .txn = IN_TXN_PLAIN,
      .complexity = "O(N), N the documents that wait", .summary = "Finishes the background work of an index: scanning keys, linking vectors and freeing deleted documents.", .syntax = "index-name"},
     {.name = "FT.CONFIG", .run_conn = search__run_config, .arity = -3, .flags = CMD_ADMIN, .spread = SPREAD_CONN, .group = "search", .since = "1.0.0", .preset = PRESET_SEARCH, .txn = IN_TXN_REFUSED, .workspace = IN_WS_REFUSED,
      .complexity = "O(1)", .summary = "Returns or changes settings of searches, until the node stops.", .syntax = "<GET option | HELP option | SET option value>"},
@@ -896,7 +896,7 @@ static const struct cmd_spec rows[] = {
      .syntax = "index-name query [AS_OF unix-time-milliseconds] [LENIENT] [WITHOUTCOUNT] [NOCONTENT] [WITHSCORES [EXPLAINSCORE]] [WITHSORTKEYS] [INKEYS count key [key ...]] [RETURN count field [AS name] [field ...]] "
                "[HIGHLIGHT [FIELDS count field [field ...]] [TAGS open close]] "
                "[SUMMARIZE [FIELDS count field [field ...]] [FRAGS count] [LEN words] [SEPARATOR separator]] "
-               "[EXPAND GRAPH [graph] depth] [SORTBY field [ASC | DESC]] [LIMIT offset count] [PARAMS count name value [name value ...]] [DIALECT dialect]"},
+               "[EXPAND GRAPH [graph] depth] [SORTBY field [ASC | DESC] [field <ASC | DESC> ...]] [LIMIT offset count] [PARAMS count name value [name value ...]] [DIALECT dialect]"},
     {.name = "FT.SPELLCHECK", .run_conn = search__run_spell, .arity = -3, ASKS, .preset = PRESET_SEARCH,
      .complexity = "O(N), N the words of the index", .summary = "Suggests words for those of a query that no document has.",
      .syntax = "index-name query [DISTANCE distance] [TERMS <INCLUDE | EXCLUDE> dictionary]"},

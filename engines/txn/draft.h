@@ -44,7 +44,8 @@ struct draft_queues {
 struct draft {
     struct shard *const *shard; /* All shards of the node. */
     const struct draft_queues *queues;
-    struct scope scope; /* The client's workspace. The remaining fields start zeroed. */
+    struct scope scope;  /* The client's workspace. The remaining fields start zeroed. */
+    bool is_interactive; /* It belongs to a TXN. */
     /* The draft is a part of a transaction across nodes, and so has no limit on its keys. */
     bool is_part;
     /* Nobody else can change its keys, so the writes of other clients need not be watched. */

@@ -1,6 +1,7 @@
 /* A command of a transaction runs, unchanged, in a sandbox: a shard with an empty keyspace and no
  * WAL. The transaction's copies of the command's keys are *mounted* (inserted) there for that one
  * command, and a tap collects the effects that it would have logged. */
+#include "engines/queue/queue.h"
 #include "engines/search/version.h"
 #include "engines/txn/draft_priv.h"
 #include "engines/workspace/workspace.h"
@@ -99,12 +100,19 @@ static bool has_mounted(const struct exec *x, struct bytes name)
     return b->draft != NULL && draft_is_mounted(b->draft, &key);
 }
 
+static bool is_interactive(const struct exec *x)
+{
+    const struct sandbox *b = container_of(x->shard, struct sandbox, shard);
+    return b->draft != NULL && b->draft->is_interactive;
+}
+
 static struct sandbox *sandbox_new(struct shard *origin)
 {
     uint64_t payer = account_enter(0); /* It stays for all workspaces. */
     struct sandbox *b = mem_zalloc(MEM_EXEC, sizeof *b);
     struct shard *s = &b->shard;
     links_txn_has = has_mounted;
+    queue_is_in_txn = is_interactive;
     b->tap.record = keep_effect;
     /* Keep reads from deleting expired keys, as on a replica, because they may see the committed
      * values and not copies. */

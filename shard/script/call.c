@@ -288,7 +288,8 @@ static const char *confine(struct script *s, struct request *rq)
 /* A command of the connection needs no shard, unless it queries the whole database. */
 static bool needs_shards(const struct cmd_spec *spec)
 {
-    return spec->run != NULL || (spec->script == IN_SCRIPT_RUNS && spec->txn == IN_TXN_DATABASE);
+    bool is_query = spec->txn == IN_TXN_DATABASE || spec->txn == IN_TXN_INDEX;
+    return spec->run != NULL || (spec->script == IN_SCRIPT_RUNS && is_query);
 }
 
 static void run_placed(struct script *s, const struct request *rq, struct reply *reply)

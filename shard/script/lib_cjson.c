@@ -15,6 +15,7 @@
 /* The maximum nesting depth, which scripts cannot raise. Each level takes 200 bytes of the C
  * stack. */
 #define DEPTH_MAX 2600
+#define ARRAY_MARK "__is_cjson_array"
 
 static const struct json_config at_first = {.sparse_ratio = 2,
                                             .sparse_safe = 10,
@@ -171,8 +172,13 @@ static void put_table(struct encoder *e, int depth)
 {
     if (depth > e->config->encode_depth || depth > DEPTH_MAX || !lua_checkstack(e->l, 8))
         luaL_error(e->l, "Cannot serialise, excessive nesting (%d)", depth);
-    lua_Integer len = array_length(e);
-    if (len > 0)
+    bool is_marked = false;
+    if (luaL_getmetafield(e->l, -1, ARRAY_MARK) != LUA_TNIL) {
+        is_marked = lua_toboolean(e->l, -1);
+        lua_pop(e->l, 1);
+    }
+    lua_Integer len = is_marked ? (lua_Integer)lua_rawlen(e->l, -1) : array_length(e);
+    if (len > 0 || is_marked)
         put_array(e, len, depth);
     else
         put_object(e, depth);
@@ -419,6 +425,12 @@ static void take_object(struct decoder *d)
 static void take_array(struct decoder *d)
 {
     lua_newtable(d->l);
+    if (d->config->marks_arrays) {
+        lua_createtable(d->l, 0, 1);
+        lua_pushboolean(d->l, true);
+        lua_setfield(d->l, -2, ARRAY_MARK);
+        lua_setmetatable(d->l, -2);
+    }
     enum token token = next_token(d);
     for (lua_Integer i = 1; token != ARRAY_END; i++) {
         take_value(d, token);
@@ -547,6 +559,12 @@ static int decode_invalid_numbers(lua_State *l)
     return choice_option(l, 1, &config_of(l)->decode_invalid, off_on);
 }
 
+static int decode_array_with_array_mt(lua_State *l)
+{
+    allow_arguments(l, 1);
+    return choice_option(l, 1, &config_of(l)->marks_arrays, off_on);
+}
+
 /* ---- The cjson table. */
 
 static int new_table(lua_State *l);
@@ -560,6 +578,7 @@ static const luaL_Reg functions[] = {{"encode", encode},
                                      {"encode_keep_buffer", encode_keep_buffer},
                                      {"encode_invalid_numbers", encode_invalid_numbers},
                                      {"decode_invalid_numbers", decode_invalid_numbers},
+                                     {"decode_array_with_array_mt", decode_array_with_array_mt},
                                      {"new", new_table},
                                      {NULL, NULL}};
 

@@ -115,7 +115,8 @@ struct json_config {
     int encode_depth, decode_depth, precision;
     /* Invalid numbers are refused (0), passed through (1) or turned into null (2). */
     int encode_invalid, decode_invalid;
-    int keep_buffer; /* This setting is accepted and has no effect. */
+    int marks_arrays; /* Decoded arrays get a metatable by which even empty ones encode as arrays. */
+    int keep_buffer;  /* This setting is accepted and has no effect. */
 };
 
 struct late;

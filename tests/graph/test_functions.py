@@ -131,3 +131,10 @@ def test_to_json(g):
     start, edge, end = json.loads(g.rows("CREATE p = (:A {v: 1})-[:R]->() RETURN toJSON(p)")[0][0])
     assert start.pop("type") == end.pop("type") == "node" and start == {"id": 0, "labels": ["A"], "properties": {"v": 1}}
     assert edge == {"type": "relationship", "id": 0, "relationship": "R", "properties": {}, "start": start, "end": end}
+
+
+def test_a_spreadsheets_day_number_is_no_date(g):
+    for expression in "date('45355')", "localdatetime('45355')", "datetime('45355T10:00Z')":
+        with pytest.raises(ReplyError):
+            g.value(expression)
+    assert g.value("[date('201507').month, date('2015-7').month, date('2015202').month]") == [7, 7, 7]

@@ -76,6 +76,8 @@ static bool take_date(struct bytes *s, struct temporal_fields *f)
     if ((sign == 0 && digits_ahead(s) < 4) || !take_field(s, sign != 0 ? 9 : 4, f, TF_YEAR))
         return false;
     if (sign < 0) f->values[TF_YEAR] *= -1;
+    /* A month without its dash has two digits. Five digits are a spreadsheet's day number. */
+    if (digits_ahead(s) == 1) return false;
     bool more = goes_on(s, '-');
     if (take(s, 'W'))
         return take_field(s, 2, f, TF_WEEK) &&

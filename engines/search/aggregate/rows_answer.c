@@ -97,15 +97,19 @@ static struct value load(struct making *m, const struct column *c, const struct 
 {
     const struct labels *labels = labels_of(m, c);
     struct bytes text = labels != NULL ? labels_get(labels, doc->number) : bytes_view(NULL, 0);
+    double number = NAN;
     jmp_buf *exit = guard_suspend(&m->guard);
     if (text.data == NULL && r != NULL)
-        text = document_show(c->field != NULL ? m->ix->def : NULL, r,
+        text = document_load(c->field != NULL ? m->ix->def : NULL, r,
                              c->field != NULL ? c->field->name : c->path, m->a.find.dialect,
-                             &m->row_arena, &m->paths);
+                             &m->row_arena, &m->paths, c->is_used ? &number : NULL);
     guard_resume(&m->guard, exit);
     if (text.data == document_misfit.data) guard_fail(&m->guard, DOCUMENT_TOO_COSTLY);
     if (text.data == document_no_room.data) guard_fail(&m->guard, ERR_BUDGET);
     if (text.data == NULL) return (struct value){0};
+    bool is_numeric = c->is_used && c->field != NULL && c->field->kind == FIELD_NUMERIC;
+    if (!isnan(number) || (is_numeric && num_parse_double(text, &number)))
+        return value_number(number);
     if (c->lowers) {
         m->folded.len = 0;
         text_fold_case(text, &m->folded);

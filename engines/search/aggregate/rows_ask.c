@@ -333,7 +333,7 @@ static void write_long_page(void *page)
 static void send_long_page(struct call *c, void *page)
 {
     struct page *p = page;
-    if (c->conn == NULL) {
+    if (is_abandoned(c)) {
         page_free(p);
         return;
     }
@@ -473,7 +473,7 @@ static void join_changed(struct call *c, void *arg, const struct bytes *parts, u
     struct page *p = arg;
     struct result *s = p->result;
     struct bytes part[ANSWER_PARTS_MAX];
-    bool ok = c->conn != NULL && !answers_failed(c, part, parts, count);
+    bool ok = !is_abandoned(c) && !answers_failed(c, part, parts, count);
     for (uint32_t i = 0; ok && i < count; i++) {
         struct bytes kept = copy_bytes(part[i], &p->arena);
         struct reader r = {kept.data, kept.data + kept.len};
@@ -543,7 +543,7 @@ static void join_late(struct call *c, void *arg, const struct bytes *parts, uint
     struct result *s = arg;
     struct bytes part[ANSWER_PARTS_MAX];
     struct page *p = page_new(s);
-    if (c->conn == NULL || answers_failed(c, part, parts, count)) {
+    if (is_abandoned(c) || answers_failed(c, part, parts, count)) {
         page_free(p);
         return;
     }
@@ -744,7 +744,7 @@ static void ran(struct call *c, void *result)
 {
     struct result *s = result;
     profile_note(&s->profile, "Joining time");
-    if (c->conn == NULL)
+    if (is_abandoned(c))
         result_free(s);
     else if (s->why.len > 0)
         refuse(c, s);
@@ -771,7 +771,7 @@ static void join_rows(struct call *c, void *arg, const struct bytes *parts, uint
 {
     struct result *s = arg;
     struct bytes part[ANSWER_PARTS_MAX];
-    if (c->conn == NULL || answers_failed(c, part, parts, count)) {
+    if (is_abandoned(c) || answers_failed(c, part, parts, count)) {
         result_free(s);
         return;
     }
@@ -808,14 +808,14 @@ static void ask_rows(struct call *c, struct result *s, struct bytes counts)
 
 static void counted(struct call *c, void *result, struct bytes counts)
 {
-    c->conn != NULL ? ask_rows(c, result, counts) : result_free(result);
+    !is_abandoned(c) ? ask_rows(c, result, counts) : result_free(result);
 }
 
 static void join_count(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
 {
     struct result *s = arg;
     struct bytes part[ANSWER_PARTS_MAX];
-    if (c->conn == NULL || answers_failed(c, part, parts, count)) {
+    if (is_abandoned(c) || answers_failed(c, part, parts, count)) {
         result_free(s);
         return;
     }
@@ -959,7 +959,7 @@ static void join_cursor(struct call *c, void *arg, const struct bytes *parts, ui
     bool is_dropped = count > 0 && bytes_equal(parts[0], BYTES_LIT("-" ERR_NO_INDEX));
     if (is_dropped)
         reply_error(c->reply, ERR_NO_INDEX ". The index was dropped while the cursor was idle");
-    if (is_dropped || c->conn == NULL || answers_failed(c, part, parts, count))
+    if (is_dropped || is_abandoned(c) || answers_failed(c, part, parts, count))
         result_free(r->result);
     else
         reply_some(c, r->result, r->count);

@@ -326,6 +326,7 @@ struct showing {
     bool as_list;
     bool keeps_scalars; /* If the first match is a scalar, it is shown bare, even in a list. */
     bool failed, lacks_room;
+    double *number; /* If not NULL, takes the value of a number or a boolean that is shown bare. */
     struct json_meter *meter;
 };
 
@@ -334,6 +335,17 @@ static bool has_room_to_show(const struct buf *text, json_ref v)
 {
     size_t need = text->len + json_memory(v);
     return need <= text->cap || headroom_has_copies(3, need);
+}
+
+/* Returns NaN for what is no number, and for an integer that a double would round, such as a long id. */
+static double number_to_compute(json_ref v)
+{
+    const int64_t exact_max = INT64_C(1) << 53;
+    int64_t integer;
+    if (json_kind(v) == KIND_BOOLEAN) return *v == TAG_TRUE;
+    if (!json_is_number(v)) return NAN;
+    bool is_rounded = json_integer_of(v, &integer) && (integer > exact_max || integer < -exact_max);
+    return is_rounded ? (double)NAN : json_number(v);
 }
 
 static bool show_match(void *ctx, json_ref v, const struct json_trail *trail)
@@ -346,6 +358,7 @@ static bool show_match(void *ctx, json_ref v, const struct json_trail *trail)
         return false;
     }
     if (s->count == 0 && s->keeps_scalars && !json_is_container(v)) s->as_list = false;
+    if (!s->as_list && s->number != NULL) *s->number = number_to_compute(v);
     if (s->as_list) buf_add_byte(&s->text, s->count == 0 ? '[' : ',');
     s->count += s->as_list || *v != TAG_NULL;
     if (s->as_list || json_is_container(v))
@@ -366,6 +379,7 @@ static struct bytes show_json(json_ref root, const struct json_path *path, struc
 {
     s.text.tag = s.meter != NULL ? MEM_EXEC : MEM_ENGINE; /* Only a query has a meter. */
     s.root = root;
+    s.keeps_scalars |= s.number != NULL && path->is_static;
     if (root == NULL) return absent;
     if (!json_path_select(path, root, arena, s.meter, show_match, &s) || s.failed) {
         buf_free(&s.text);
@@ -376,12 +390,14 @@ static struct bytes show_json(json_ref root, const struct json_path *path, struc
     return s.count > 0 ? text : absent;
 }
 
-struct bytes document_show(const struct definition *d, const struct record *r, struct bytes name,
-                           uint32_t dialect, struct arena *arena, struct json_meter *meter)
+struct bytes document_load(const struct definition *d, const struct record *r, struct bytes name,
+                           uint32_t dialect, struct arena *arena, struct json_meter *meter,
+                           double *number_out)
 {
     const struct field *f = d != NULL ? definition_field(d, name) : NULL;
     if (record_type(r) == VALUE_HASH) return of_hash(r, f != NULL ? f->path : name, arena);
     struct showing s = {.as_list = dialect >= 3, .meter = meter};
+    s.number = number_out;
     if (f != NULL && f->json != NULL) {
         s.keeps_scalars = f->sortable && f->json->is_static;
         return show_json(json_of_record(r), f->json, s, arena);
@@ -391,6 +407,12 @@ struct bytes document_show(const struct definition *d, const struct record *r, s
     bool is_path = name.len > 0 && name.data[0] == '$' && json_path_read(&path, name, arena, &why);
     buf_free(&why);
     return is_path ? show_json(json_of_record(r), &path, s, arena) : absent;
+}
+
+struct bytes document_show(const struct definition *d, const struct record *r, struct bytes name,
+                           uint32_t dialect, struct arena *arena, struct json_meter *meter)
+{
+    return document_load(d, r, name, dialect, arena, meter, NULL);
 }
 
 bool document_show_all(const struct record *r, uint32_t dialect,

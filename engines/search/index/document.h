@@ -48,6 +48,11 @@ struct bytes document_vector(const struct field *f, const struct record *r, uint
     "ERR a path takes too many steps, or selects far more than its document holds: use fewer `..`"
 struct bytes document_show(const struct definition *d, const struct record *r, struct bytes name,
                            uint32_t dialect, struct arena *arena, struct json_meter *meter);
+/* The same for a value to compute with. A path that can match only once gives a scalar bare in every
+ * dialect. If the text is a JSON number or boolean, *number_out gets its value. */
+struct bytes document_load(const struct definition *d, const struct record *r, struct bytes name,
+                           uint32_t dialect, struct arena *arena, struct json_meter *meter,
+                           double *number_out);
 /* With a meter, document_show() returns this marker if the process has no room for the text. */
 extern const struct bytes document_no_room;
 /* Calls `each` for every field of a hash, or once for a whole JSON document, under the name `$`. Returns false if the process has no room for that text. */

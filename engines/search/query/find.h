@@ -30,23 +30,32 @@ enum {
 struct shown { /* A field of the reply. */
     struct bytes name, as;
 };
+#define SORT_FIELDS_MAX 8u
+#define FILTER_QUERIES_MAX 8u
+#define FIND_TOO_MANY_FILTERS "Query has more than 8 FILTER queries: join them into one"
+struct sort_field {
+    struct bytes name;
+    bool descending;
+};
 struct find {
     struct bytes index, text;
     bool no_content, with_scores, with_sort_keys, with_payloads, verbatim, no_stop_words;
-    bool has_return, in_order, has_sparse, descending;
+    bool has_return, in_order, has_sparse;
     bool has_as_of, has_limit, lenient, without_count;
     bool explains_score, with_raw_ids;
     bool by_hamming; /* SCORER HAMMING compares the documents' payloads with `payload`. */
     struct bytes payload;
     int64_t as_of_ms;
-    int32_t slop;           /* SLOP; -1 means no limit. */
-    uint32_t offset, count; /* LIMIT */
-    struct bytes sort_by;   /* The SORTBY field. If empty, hits are sorted by score. */
+    int32_t slop;                             /* SLOP; -1 means no limit. */
+    uint32_t offset, count;                   /* LIMIT */
+    struct sort_field sorts[SORT_FIELDS_MAX]; /* Without any, hits are sorted by score. */
+    uint32_t sorts_count;
     struct args returns, params, fields;
     struct bytes language; /* LANGUAGE. If empty, the index's language is used. */
     struct node *filters;  /* Query nodes made from the options FILTER, GEOFILTER and INKEYS. */
     uint32_t filters_count;
-    struct bytes filter;  /* The query of FILTER. */
+    struct bytes queries[FILTER_QUERIES_MAX]; /* Those of FILTER. */
+    uint32_t queries_count;
     uint32_t expand_hops; /* The hops of EXPAND GRAPH, or 0. */
     struct bytes graph;   /* The graph to follow. If its data is NULL, all graphs are used. */
     struct show show;
@@ -163,18 +172,6 @@ void match_give_up(struct match_counts *c, const struct query *q);
 typedef void match_counted(struct call *c, void *arg, struct bytes counts);
 void match_join_counts(struct call *c, const struct query *q, const struct bytes *parts,
                        uint32_t count, match_counted *then, void *arg);
-
-/* ---- The sort order. */
-struct sorting {
-    struct order order;
-    /* The field to sort by. If NULL, hits are sorted by score or distance. */
-    const struct field *field;
-    uint32_t at;
-    uint32_t yield; /* The number of the named distance to sort by, from 1, or 0. */
-};
-MUST_CHECK bool find_sorting(const struct find *f, const struct definition *d,
-                             const struct query *q, const struct bytes *yields,
-                             uint32_t yields_count, struct sorting *out, struct buf *why);
 
 /* ---- EXPLAINSCORE and SCORER HAMMING (scores.c) */
 

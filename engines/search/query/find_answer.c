@@ -203,18 +203,17 @@ static void write_any(void *showing, struct bytes name, struct bytes value)
     write_value(w, name, value, &w->fields);
 }
 
-/* Writes all fields. A JSON document is a single field, so the SORTBY field is written separately
+/* Writes all fields. A JSON document is a single field, so the SORTBY fields are written separately
  * before it. */
 static void write_all(struct showing *w, const struct record *r)
 {
     const struct find *find = &w->work->find;
-    const struct field *by = w->def != NULL && w->def->on_json && find->sort_by.len > 0
-                                 ? definition_field(w->def, find->sort_by)
-                                 : NULL;
-    struct bytes first,
-        all = by != NULL ? document_field(by, r, &w->work->arena) : bytes_view(NULL, 0);
-    if (by != NULL && by->kind != FIELD_VECTOR && document_next(by, &all, &first))
-        write_any(w, by->name, first);
+    for (uint32_t i = 0; i < find->sorts_count && w->def != NULL && w->def->on_json; i++) {
+        const struct field *by = definition_field(w->def, find->sorts[i].name);
+        if (by == NULL || by->kind == FIELD_VECTOR) continue;
+        struct bytes first, all = document_field(by, r, &w->work->arena);
+        if (document_next(by, &all, &first)) write_any(w, by->name, first);
+    }
     if (!document_show_all(r, find->dialect, write_any, w)) refuse_fields(w);
 }
 
@@ -257,27 +256,27 @@ static struct bytes fields_of(struct showing *w, const struct record *r)
 
 /* ---- Finding matches. */
 
-bool find_sorting(const struct find *f, const struct definition *d, const struct query *q,
-                  const struct bytes *yields, uint32_t yields_count, struct sorting *out,
-                  struct buf *why)
+struct sorting { /* One field of SORTBY. */
+    struct order order;
+    const struct field *field; /* NULL for a named distance. */
+    uint32_t yield;            /* The number of that distance, from 1. */
+};
+
+static bool find_sorting(const struct sort_field *by, const struct definition *d,
+                         const struct bytes *yields, uint32_t yields_count, struct sorting *out,
+                         struct buf *why)
 {
-    *out = (struct sorting){.order = {.by = q->knn.k > 0 ? BY_DISTANCE : BY_SCORE}};
-    if (f->sort_by.len == 0) return true;
-    out->order.descending = f->descending;
-    for (uint32_t i = 0; i < yields_count; i++)
-        if (bytes_equal(yields[i], f->sort_by)) {
-            out->yield = i + 1;
-            out->order.by = BY_NUMBER;
-            return true;
-        }
-    out->field = definition_field(d, f->sort_by);
+    *out = (struct sorting){.order = {BY_NUMBER, by->descending}};
+    for (uint32_t i = 0; i < yields_count && out->yield == 0; i++)
+        if (bytes_equal(yields[i], by->name)) out->yield = i + 1;
+    if (out->yield > 0) return true;
+    out->field = definition_field(d, by->name);
     if (out->field == NULL) {
-        buf_addf(why, "Property `%.*s` not loaded nor in schema", (int)f->sort_by.len,
-                 (const char *)f->sort_by.data);
+        buf_addf(why, "Property `%.*s` not loaded nor in schema", (int)by->name.len,
+                 (const char *)by->name.data);
         return false;
     }
-    out->at = (uint32_t)(out->field - d->fields);
-    out->order.by = out->field->kind == FIELD_NUMERIC ? BY_NUMBER : BY_TEXT;
+    if (out->field->kind != FIELD_NUMERIC) out->order.by = BY_TEXT;
     return true;
 }
 
@@ -286,12 +285,13 @@ struct finding {
     struct engine_state *e;
     struct index *ix;
     struct match *match;
-    struct sorting sorting;
+    struct sorting sorts[SORT_FIELDS_MAX];
+    struct order order;
     struct hits hits;
     uint64_t total;
     struct versions versions;
     uint32_t yields;
-    struct buf text;
+    struct buf text, composed;
     size_t unjudged_bytes; /* The size of the hits and sort texts since may_keep() last asked. */
     struct awaited awaited;
     enum find_mode mode;
@@ -325,24 +325,23 @@ static bool may_read(void *finding, int64_t grown)
 }
 
 /* Returns the document's value of the SORTBY field. Its data is NULL if there is none. */
-static struct bytes sort_value(struct finding *f, const struct doc *doc)
+static struct bytes sort_value(struct finding *f, const struct field *by, const struct doc *doc)
 {
-    const struct labels *labels = index_labels(f->ix, f->sorting.field);
+    const struct labels *labels = index_labels(f->ix, by);
     if (labels != NULL) return labels_get(labels, doc->number);
     const struct record *r = index_hash(f->ix, doc);
     if (f->ix->def->on_json) allowance_begin(may_read, f);
-    struct bytes first, all = document_field(f->sorting.field, r, &f->w.arena);
+    struct bytes first, all = document_field(by, r, &f->w.arena);
     if (f->ix->def->on_json) (void)allowance_end();
-    (void)document_next(f->sorting.field, &all, &first);
+    (void)document_next(by, &all, &first);
     return first;
 }
 
 /* Returns the text to sort by. Sortable fields are lowercased, so that `b` comes after `A`. */
-static struct bytes text_of(struct finding *f, const struct doc *doc)
+static struct bytes text_of(struct finding *f, const struct field *by, const struct doc *doc)
 {
-    const struct field *by = f->sorting.field;
     struct arena_mark mark = arena_mark(&f->w.arena);
-    struct bytes v = sort_value(f, doc);
+    struct bytes v = sort_value(f, by, doc);
     if (!may_keep(f, v.len)) v.len = 0;
     f->text.len = 0;
     if (!by->sortable || by->keeps_case || v.len == 0)
@@ -353,13 +352,28 @@ static struct bytes text_of(struct finding *f, const struct doc *doc)
     return v.data == NULL ? v : v.len == 0 ? BYTES_LIT("") : buf_bytes(&f->text);
 }
 
-static double number_of(struct finding *f, const struct doc *doc, const struct hit *one)
+static double number_of(struct finding *f, const struct sorting *s, const struct doc *doc,
+                        const struct hit *one)
 {
     double v;
-    if (f->sorting.yield > 0) return one->yields[f->sorting.yield - 1];
-    if (!f->sorting.field->unindexed)
-        return numbers_get(f->ix->stores[f->sorting.at].numbers, doc->number);
-    return num_parse_double(text_of(f, doc), &v) ? v : (double)NAN;
+    if (s->yield > 0) return one->yields[s->yield - 1];
+    if (!s->field->unindexed)
+        return numbers_get(f->ix->stores[s->field - f->ix->def->fields].numbers, doc->number);
+    return num_parse_double(text_of(f, s->field, doc), &v) ? v : (double)NAN;
+}
+
+static void compose_sort_key(struct finding *f, const struct doc *doc, struct hit *one)
+{
+    f->composed.len = 0;
+    for (const struct sorting *s = f->sorts; s < f->sorts + f->w.find.sorts_count; s++) {
+        double v = s->order.by == BY_NUMBER ? number_of(f, s, doc, one) : (double)NAN;
+        if (s == f->sorts) one->number = v;
+        if (s->order.by == BY_NUMBER)
+            sort_key_add_number(&f->composed, v, s->order.descending);
+        else
+            sort_key_add_text(&f->composed, text_of(f, s->field, doc), s->order.descending);
+    }
+    one->text = buf_bytes(&f->composed);
 }
 
 /* Once enough hits are kept, tells the matcher to skip documents that cannot beat the worst of
@@ -369,8 +383,10 @@ static void raise_bar(struct finding *f)
 {
     enum order_by by = f->hits.order.by;
     if (!f->hits.full) return;
-    if (by == BY_SCORE || by == BY_DISTANCE) match_skip_up_to(f->match, f->hits.worst.score);
-    if (by == BY_NUMBER) match_set_bar(f->match, f->hits.worst.number, false);
+    if (by == BY_SCORE || by == BY_DISTANCE)
+        match_skip_up_to(f->match, f->hits.worst.score);
+    else if (f->sorts[0].order.by == BY_NUMBER)
+        match_set_bar(f->match, f->hits.worst.number, f->w.find.sorts_count > 1);
 }
 
 HOT_INLINE struct hit hit_of(struct finding *f, const struct doc *doc, double score,
@@ -386,8 +402,12 @@ HOT_INLINE struct hit hit_of(struct finding *f, const struct doc *doc, double sc
     if (f->w.query.knn.k > 0) one.distance = one.yields[0];
     if (unlikely(f->w.find.by_hamming))
         one.score = score_by_hamming(f->ix, doc, f->w.find.payload, &f->w.arena);
-    if (f->sorting.order.by == BY_NUMBER) one.number = number_of(f, doc, &one);
-    if (f->sorting.order.by == BY_TEXT) one.text = text_of(f, doc);
+    if (f->order.by == BY_NUMBER)
+        one.number = number_of(f, f->sorts, doc, &one);
+    else if (f->w.find.sorts_count > 1)
+        compose_sort_key(f, doc, &one);
+    else if (f->order.by == BY_TEXT)
+        one.text = text_of(f, f->sorts[0].field, doc);
     return one;
 }
 
@@ -420,11 +440,11 @@ static void on_match(void *ctx, const struct doc *doc, double score, double dist
 static bool reads_document(void *finding, const struct db_key *key, double score, double distance)
 {
     struct finding *f = finding;
-    const struct field *by = f->sorting.field;
     if (f->w.find.by_hamming) return true;
-    if (by != NULL && f->sorting.yield == 0 && (f->sorting.order.by == BY_TEXT || by->unindexed) &&
-        index_labels(f->ix, by) == NULL)
-        return true;
+    for (const struct sorting *s = f->sorts; s < f->sorts + f->w.find.sorts_count; s++)
+        if (s->field != NULL && (s->order.by == BY_TEXT || s->field->unindexed) &&
+            index_labels(f->ix, s->field) == NULL)
+            return true;
     const struct doc *doc = f->mode == FIND_FIELDS ? docs_find(&f->ix->docs, key) : NULL;
     if (doc == NULL) return false;
     struct hit one = hit_of(f, doc, score, distance);
@@ -441,8 +461,12 @@ static bool begin_finding(struct finding *f, struct engine_state *e, const struc
     struct work *w = &f->w;
     struct bytes names[YIELDS_MAX];
     f->yields = match_yield_names(&w->query, &w->arena, names);
-    if (!find_sorting(&w->find, f->ix->def, &w->query, names, f->yields, &f->sorting, &w->why))
-        return false;
+    for (uint32_t i = 0; i < w->find.sorts_count; i++)
+        if (!find_sorting(&w->find.sorts[i], f->ix->def, names, f->yields, &f->sorts[i], &w->why))
+            return false;
+    f->order = (struct order){.by = w->query.knn.k > 0 ? BY_DISTANCE : BY_SCORE};
+    if (w->find.sorts_count > 0)
+        f->order = w->find.sorts_count == 1 ? f->sorts[0].order : (struct order){.by = BY_TEXT};
     struct bytes counts = read_bytes(&w->asked.rest);
     w->query.knn.k = read_u32(&w->asked.rest);
     w->query.key_prefix = read_bytes(&w->asked.rest);
@@ -459,7 +483,7 @@ static bool begin_finding(struct finding *f, struct engine_state *e, const struc
     match_set_timeout(f->match, w->find.timeout_ms);
     if (w->find.explains_score) match_expect_costly(f->match);
     /* A KNN keeps all k hits regardless of LIMIT, because other shards may have nearer ones. */
-    struct order order = f->sorting.order;
+    struct order order = f->order;
     uint32_t keep = w->find.offset + w->find.count;
     if (w->query.knn.k > 0) {
         order = (struct order){.by = BY_DISTANCE};
@@ -467,8 +491,9 @@ static bool begin_finding(struct finding *f, struct engine_state *e, const struc
     }
     hits_init(&f->hits, order, keep);
     f->hits.prunes_later = keep > LONG_ITEMS;
-    if (order.by == BY_NUMBER && f->sorting.field != NULL)
-        match_want_first(f->match, f->sorting.field, order.descending, keep);
+    const struct sorting *first = f->sorts;
+    if (w->query.knn.k == 0 && first->order.by == BY_NUMBER && first->field != NULL)
+        match_want_first(f->match, first->field, first->order.descending, keep);
     if (keep > 0 && (flags & FIND_UNCOUNTED)) match_forgo_count(f->match);
     if (keep == 0) match_skip_up_to(f->match, INFINITY);
     f->versions.began = version_of(f->ix);
@@ -495,7 +520,7 @@ static void write_found(void *finding)
     buf_add_byte(f->out, '+');
     write_total(f->out, f->total + match_skipped(f->match), f->is_partial);
     write_u32(f->out, match_metric(f->match));
-    buf_add_byte(f->out, (uint8_t)f->sorting.order.by);
+    buf_add_byte(f->out, (uint8_t)f->order.by);
     if (f->w.why.len == 0) hits_write(&f->hits, f->mode != FIND_KEYS, f->out);
     write_u64(f->out, f->versions.began);
     write_u64(f->out, f->versions.ended);
@@ -532,6 +557,7 @@ static void end_finding(struct finding *f, struct buf *out)
     }
     end(&f->w, out);
     buf_free(&f->text);
+    buf_free(&f->composed);
     awaited_free(&f->awaited);
     mem_free(MEM_EXEC, f, sizeof *f);
 }
@@ -541,6 +567,7 @@ static struct finding *finding_new(struct engine_state *e, const struct engine_a
     struct finding *f = mem_zalloc(MEM_EXEC, sizeof *f);
     f->e = e;
     buf_init(&f->text, MEM_EXEC);
+    buf_init(&f->composed, MEM_EXEC);
     (void)begin(&f->w, a); /* A failure is recorded in `why`. */
     return f;
 }

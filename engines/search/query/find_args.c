@@ -55,7 +55,10 @@ static bool is_query(struct bytes text)
 
 static bool read_filter(struct find *f, struct args *a, struct arena *arena, struct buf *why)
 {
-    if (args_left(a) && is_query(a->v[a->at])) return args_take(a, &f->filter);
+    if (args_left(a) && is_query(a->v[a->at])) {
+        if (f->queries_count == FILTER_QUERIES_MAX) return refuse(why, FIND_TOO_MANY_FILTERS);
+        return args_take(a, &f->queries[f->queries_count++]);
+    }
     if (a->count - a->at < 3) return refuse(why, "FILTER requires 3 arguments");
     struct node *n = add_filter(f, arena, NODE_RANGE, why);
     if (n == NULL) return false;
@@ -128,14 +131,37 @@ bool find_read_limit(struct args *a, uint32_t *offset, uint32_t *count, struct b
            refuse(why, "LIMIT needs two numeric arguments");
 }
 
+/* True if another field of SORTBY follows, which has an @ or a direction. */
+static bool sort_goes_on(const struct args *a)
+{
+    static const char *const options[] = {"FILTER", "GEOFILTER", "PAYLOAD", "SORTBY"};
+    struct args ahead = *a;
+    struct bytes name;
+    return !args_any_word(&ahead, options, COUNT_OF(options)) && args_take(&ahead, &name) &&
+           (bytes_has_prefix(name, BYTES_LIT("@")) || args_next_is(&ahead, "ASC") ||
+            args_next_is(&ahead, "DESC"));
+}
+
 static bool read_sort(struct find *f, struct args *a, struct buf *why)
 {
-    if (f->sort_by.len > 0)
+    if (f->sorts_count > 0)
         return refuse(
-            why, "Multiple SORTBY steps are not allowed. FT.AGGREGATE sorts by several fields");
-    if (!args_field(a, &f->sort_by)) return refuse(why, "Bad SORTBY arguments");
-    f->descending = args_word(a, "DESC");
-    if (!f->descending) (void)args_word(a, "ASC");
+            why,
+            "Multiple SORTBY steps are not allowed. Name all fields in one: SORTBY a DESC b ASC");
+    /* FT.AGGREGATE's form has a count, and then fields that begin with @. */
+    struct args rest = *a, listed;
+    bool is_counted = args_list(&rest, &listed) && listed.count > 0 &&
+                      bytes_has_prefix(listed.v[0], BYTES_LIT("@"));
+    struct args *from = is_counted ? &listed : a;
+    if (is_counted) *a = rest;
+    do {
+        if (f->sorts_count == SORT_FIELDS_MAX) return refuse(why, "SORTBY takes at most 8 fields");
+        struct sort_field *by = &f->sorts[f->sorts_count++];
+        if (!args_field(from, &by->name) || by->name.len == 0)
+            return refuse(why, "Bad SORTBY arguments");
+        by->descending = args_word(from, "DESC");
+        if (!by->descending) (void)args_word(from, "ASC");
+    } while (is_counted ? args_left(from) : sort_goes_on(a));
     return !args_next_is(a, "MAX") || refuse(why, "SORTBY MAX is not supported by FT.SEARCH");
 }
 
@@ -463,11 +489,11 @@ static void drop_short_patterns(struct node *n, size_t least)
 }
 
 /* The query of FILTER must match too, and adds nothing to the score. */
-static bool add_filter_query(const struct find *f, struct query *q, struct arena *arena,
-                             struct buf *why)
+static bool add_filter_query(const struct find *f, struct bytes text, struct query *q,
+                             struct arena *arena, struct buf *why)
 {
     struct query filter;
-    if (!query_read(&filter, f->filter, syntax_of(f), f->params, arena, why)) return false;
+    if (!query_read(&filter, text, syntax_of(f), f->params, arena, why)) return false;
     if (filter.knn.k > 0) return refuse(why, "KNN stands in the query, not in FILTER");
     proximity_arrange(filter.root, &(struct find){.slop = -1}, arena);
     number_words_from(filter.root, q->words);
@@ -487,7 +513,8 @@ bool find_read_query(const struct find *f, struct query *q, struct arena *arena,
         drop_short_patterns(q->root, (size_t)search_settings.min_prefix);
     if (f->fields.count > 0) set_fields(q->root, without_at_signs(f->fields, arena), arena);
     proximity_arrange(q->root, f, arena);
-    if (f->filter.len > 0 && !add_filter_query(f, q, arena, why)) return false;
+    for (uint32_t i = 0; i < f->queries_count; i++)
+        if (!add_filter_query(f, f->queries[i], q, arena, why)) return false;
     if (f->language.len > 0) set_language(q->root, f->language);
     if (f->verbatim) set_exact(q->root);
     set_exact_in_nots(q->root);

@@ -45,13 +45,18 @@ static void reply_sort_key(struct reply *r, const struct asking *a, const struct
 {
     char number[48];
     struct buf text;
-    if (a->order.by == BY_NUMBER && !isnan(one->number)) {
+    bool is_composed = a->find.sorts_count > 1;
+    if ((is_composed || a->order.by == BY_NUMBER) && !isnan(one->number)) {
         int len = snprintf(number, sizeof number, "#%.17g", one->number);
         reply_bulk(r, bytes_view(number, (size_t)len));
-    } else if (a->order.by == BY_TEXT && one->text.data != NULL) {
+    } else if (is_composed ? sort_key_has_first(one->text)
+                           : a->order.by == BY_TEXT && one->text.data != NULL) {
         buf_init(&text, MEM_EXEC);
         buf_add_byte(&text, '$');
-        buf_add_bytes(&text, one->text);
+        if (is_composed)
+            sort_key_first_text(one->text, a->find.sorts[0].descending, &text);
+        else
+            buf_add_bytes(&text, one->text);
         reply_bulk(r, buf_bytes(&text));
         buf_free(&text);
     } else {
@@ -321,7 +326,7 @@ static void list_fields(void *asking)
 static void reply_listed(struct call *c, void *asking)
 {
     struct asking *a = asking;
-    c->conn != NULL ? reply_found(c, a, a->fields) : asking_free(a);
+    !is_abandoned(c) ? reply_found(c, a, a->fields) : asking_free(a);
 }
 
 static void reply_loaded(struct call *c, struct asking *a)
@@ -393,7 +398,7 @@ static void join_load(struct call *c, void *arg, const struct bytes *parts, uint
         profile_note(&a->profile, "Loading time");
         profile_stage(&a->profile, "Loader", a->hits.count);
     }
-    if (c->conn == NULL || answers_failed(c, part, parts, count)) {
+    if (is_abandoned(c) || answers_failed(c, part, parts, count)) {
         asking_free(a);
         return;
     }
@@ -479,7 +484,7 @@ static void cut_page(void *asking)
 
 static void show_page(struct call *c, void *asking)
 {
-    c->conn != NULL ? asking_show(c, asking) : asking_free(asking);
+    !is_abandoned(c) ? asking_show(c, asking) : asking_free(asking);
 }
 
 void asking_show_page(struct call *c, struct asking *a)
@@ -513,7 +518,7 @@ static void collect(void *asking)
         a->order.by = (enum order_by) * r[i].at++;
     }
     profile_stage(&a->profile, "Index", k > 0 && a->total > k ? k : a->total);
-    a->order.descending = a->find.descending && a->find.sort_by.len > 0;
+    a->order.descending = a->find.sorts_count == 1 && a->find.sorts[0].descending;
     hits_init(&a->hits, k > 0 ? (struct order){.by = BY_DISTANCE} : a->order, k > 0 ? k : wanted);
     for (uint32_t i = 0; i < count; i++)
         hits_read(&a->hits, &r[i], i);
@@ -535,7 +540,7 @@ static void collect(void *asking)
 static void collected(struct call *c, void *asking)
 {
     struct asking *a = asking;
-    if (c->conn == NULL) {
+    if (is_abandoned(c)) {
         give_up(c, a);
     } else if (a->then == NULL) {
         asking_show(c, a);
@@ -560,7 +565,7 @@ static void join_find(struct call *c, void *arg, const struct bytes *parts, uint
     struct asking *a = arg;
     struct bytes part[ANSWER_PARTS_MAX];
     profile_note(&a->profile, "Matching time");
-    if (c->conn == NULL || answers_failed(c, part, parts, count)) {
+    if (is_abandoned(c) || answers_failed(c, part, parts, count)) {
         give_up(c, a);
         return;
     }
@@ -604,14 +609,14 @@ static void counted(struct call *c, void *asking, struct bytes counts)
     struct asking *a = asking;
     profile_note(&a->profile, "Counting time");
     profile_stage(&a->profile, "Scorer", a->query.words);
-    c->conn != NULL ? ask_find(c, a, counts) : give_up(c, a);
+    !is_abandoned(c) ? ask_find(c, a, counts) : give_up(c, a);
 }
 
 static void join_count(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
 {
     struct asking *a = arg;
     struct bytes part[ANSWER_PARTS_MAX];
-    if (c->conn == NULL || answers_failed(c, part, parts, count)) {
+    if (is_abandoned(c) || answers_failed(c, part, parts, count)) {
         give_up(c, a);
         return;
     }
@@ -664,7 +669,7 @@ struct asking *asking_new(struct call *c, const struct bytes *argv, uint32_t arg
 
 void asking_begin(struct call *c, struct asking *a)
 {
-    bool scores = a->find.with_scores || (a->find.sort_by.len == 0 && a->query.knn.k == 0);
+    bool scores = a->find.with_scores || (a->find.sorts_count == 0 && a->query.knn.k == 0);
     if (a->query.words > 0 && (scores || match_has_patterns(a->query.root)))
         ask_count(c, a);
     else

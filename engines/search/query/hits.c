@@ -58,6 +58,48 @@ static int compare(const void *a, const void *b, void *order)
     return hit_compare(a, b, order);
 }
 
+/* ---- Composed sort keys. Each value follows a byte that is 1 if it is missing. A text ends with two zero
+ * bytes, and its own zeros are followed by a 1. Descending order inverts the value's bits. */
+
+void sort_key_add_number(struct buf *key, double v, bool descending)
+{
+    const uint64_t sign = UINT64_C(1) << 63;
+    uint64_t bits;
+    bool is_missing = isnan(v);
+    buf_add_byte(key, is_missing);
+    if (is_missing) return;
+    memcpy(&bits, &(double){v == 0 ? 0 : v}, sizeof bits);
+    bits = bits & sign ? ~bits : bits | sign;
+    for (int shift = 56; shift >= 0; shift -= 8)
+        buf_add_byte(key, (uint8_t)((descending ? ~bits : bits) >> shift));
+}
+
+void sort_key_add_text(struct buf *key, struct bytes v, bool descending)
+{
+    uint8_t zero = descending ? 0xff : 0;
+    buf_add_byte(key, v.data == NULL);
+    if (v.data == NULL) return;
+    for (size_t i = 0; i < v.len; i++) {
+        buf_add_byte(key, v.data[i] ^ zero);
+        if (v.data[i] == 0) buf_add_byte(key, 1 ^ zero);
+    }
+    buf_add(key, (uint8_t[]){zero, zero}, 2);
+}
+
+bool sort_key_has_first(struct bytes key)
+{
+    return key.len > 0 && key.data[0] == 0;
+}
+
+void sort_key_first_text(struct bytes key, bool descending, struct buf *out)
+{
+    uint8_t zero = descending ? 0xff : 0;
+    for (size_t i = 1; i + 1 < key.len && (key.data[i] != zero || key.data[i + 1] != zero); i++) {
+        buf_add_byte(out, key.data[i] ^ zero);
+        i += key.data[i] == zero;
+    }
+}
+
 /* ---- Keeping the best hits */
 
 void hits_init(struct hits *h, struct order order, uint32_t keep)

@@ -31,6 +31,13 @@ struct hit {
 };
 int hit_compare(const struct hit *a, const struct hit *b, const struct order *o);
 
+/* For several SORTBY fields, `text` has all their values, composed so that their bytes sort in the wanted
+ * order. `number` is then the first value, or NaN. Missing values are given as for struct hit. */
+void sort_key_add_number(struct buf *key, double v, bool descending);
+void sort_key_add_text(struct buf *key, struct bytes v, bool descending);
+bool sort_key_has_first(struct bytes key);
+void sort_key_first_text(struct bytes key, bool descending, struct buf *out);
+
 struct hits {
     struct order order;
     uint32_t keep; /* The number of hits that are wanted. */

@@ -158,7 +158,7 @@ static void fuse_shown(void *asking)
 
 static void show_fused(struct call *c, void *asking)
 {
-    c->conn != NULL ? asking_show_page(c, asking) : asking_free(asking);
+    !is_abandoned(c) ? asking_show_page(c, asking) : asking_free(asking);
 }
 
 static void show(struct call *c, struct hybrid *h)

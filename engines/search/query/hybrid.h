@@ -31,7 +31,7 @@ struct hybrid {
     struct bytes *loads;
     uint32_t loads_count;
     struct bytes *steps; /* The steps of FT.AGGREGATE that follow the fusion. */
-    uint32_t steps_count;
+    uint32_t steps_count, filters_count;
     bool is_combined, has_limit, has_cursor;
     bool linear, loads_all, no_content, lenient;
     uint32_t k, window, offset, count, ef;

@@ -146,24 +146,32 @@ static bool read_combine(struct call *c, struct hybrid *h, struct args *a)
     return !args_word(a, "YIELD_SCORE_AS") || read_value(c, a, &h->score_as);
 }
 
-/* Parses the filter of the vector searches. It is wrapped in parentheses, so that FT.SEARCH reads
+/* Adds a condition to the rankings from `first` on. It is wrapped in parentheses, so that FT.SEARCH reads
  * even a bare word as a query. */
-static bool read_vector_filter(struct call *c, struct hybrid *h, struct args *a)
+static bool add_filter(struct call *c, struct hybrid *h, uint32_t first, struct bytes query)
+{
+    if (++h->filters_count > FILTER_QUERIES_MAX) return refuse(c, FIND_TOO_MANY_FILTERS);
+    for (uint32_t leg = first; leg < LEGS; leg++) {
+        struct buf text = {.tag = MEM_EXEC};
+        buf_add_bytes(&text, h->legs[leg].filter);
+        buf_add_byte(&text, '(');
+        buf_add_bytes(&text, query);
+        buf_add_byte(&text, ')');
+        h->legs[leg].filter = keep(h, &text);
+    }
+    return true;
+}
+
+static bool read_query_filter(struct call *c, struct hybrid *h, struct args *a, uint32_t first)
 {
     struct bytes query;
-    struct buf text;
     struct args counted;
     /* In the counted form, the query comes first, and the hints after it are ignored. */
     if (h->spelling == AS_HYBRID && args_list(a, &counted))
         query = counted.count > 0 ? counted.v[0] : BYTES_LIT("*");
     else if (!read_value(c, a, &query))
         return false;
-    buf_init(&text, MEM_EXEC);
-    buf_add_byte(&text, '(');
-    buf_add_bytes(&text, query);
-    buf_add_byte(&text, ')');
-    h->legs[DENSE].filter = h->legs[SPARSE].filter = keep(h, &text);
-    return true;
+    return add_filter(c, h, first, query);
 }
 
 /* Each LOAD adds to those before it. */
@@ -185,7 +193,7 @@ static bool read_option(struct call *c, struct hybrid *h, struct args *a)
     struct leg *last = &h->legs[h->legs[SPARSE].field.len > 0 ? SPARSE : DENSE];
     if (args_word(a, "SPARSE")) return read_field(c, &h->legs[SPARSE], a);
     if (args_word(a, "YIELD_SCORE_AS")) return read_value(c, a, &last->score_as);
-    if (args_word(a, "FILTER")) return read_vector_filter(c, h, a);
+    if (args_word(a, "FILTER")) return read_query_filter(c, h, a, WORDS);
     if (args_word(a, "COMBINE")) return read_combine(c, h, a);
     if (args_word(a, "LOAD") || args_word(a, "RETURN")) return read_loads(c, h, a);
     if (args_word(a, "NOCONTENT")) return h->no_content = true;
@@ -229,8 +237,8 @@ static bool read_vector_options(struct call *c, struct hybrid *h, struct args *a
     return !range || h->radius >= 0 || refuse(c, "Missing required argument RADIUS");
 }
 
-/* True if the next FILTER is an aggregation step. Before COMBINE and the steps, FILTER is a query
- * that restricts the vector search. After them it is an expression, unless it has the query syntax
+/* True if the next FILTER is an aggregation step. Before COMBINE and the steps, FILTER is a query.
+ * After them it is an expression, unless it has the query syntax
  * `@field:`. */
 static bool is_filter_step(const struct hybrid *h, const struct args *a)
 {
@@ -272,6 +280,20 @@ static bool take_step(struct hybrid *h, struct args *a)
     return true;
 }
 
+/* Reads the options that Redis has in its VSIM clause, whose FILTER restricts the vectors alone. */
+static bool read_vsim_clause(struct call *c, struct hybrid *h, struct args *a)
+{
+    for (bool ok = true; ok;)
+        if (args_word(a, "FILTER"))
+            ok = read_query_filter(c, h, a, DENSE);
+        else if (args_next_is(a, "YIELD_SCORE_AS") || args_next_is(a, "POLICY") ||
+                 args_next_is(a, "BATCH_SIZE"))
+            ok = read_option(c, h, a);
+        else
+            return true;
+    return false;
+}
+
 void search__run_hybrid(struct call *c)
 {
     struct args a;
@@ -283,9 +305,12 @@ void search__run_hybrid(struct call *c)
         ok = args_word(&a, "SCORER")           ? read_value(c, &a, &h->scorer)
              : args_word(&a, "YIELD_SCORE_AS") ? read_value(c, &a, &h->legs[WORDS].score_as)
                                                : refuse(c, "Missing mandatory parameter: VSIM");
-    ok = ok && read_field(c, &h->legs[DENSE], &a) && read_vector_options(c, h, &a);
+    ok = ok && read_field(c, &h->legs[DENSE], &a) && read_vector_options(c, h, &a) &&
+         read_vsim_clause(c, h, &a);
     while (ok && args_left(&a))
         ok = args_word(&a, "NOSORT") || take_step(h, &a) || read_option(c, h, &a);
+    /* Redis has neither option, so its meaning of FILTER does not bind such a query. */
+    if (h->lenient || h->legs[SPARSE].field.len > 0) h->legs[WORDS].filter = h->legs[DENSE].filter;
     if (h->window == 0) h->window = h->k > WINDOW_MIN ? h->k : WINDOW_MIN;
     begin(c, h, BYTES_LIT("*"), ok);
 }
@@ -331,6 +356,14 @@ static bool read_filter(struct args *a, struct buf *out, uint32_t depth, uint32_
     return true;
 }
 
+/* True if FILTER is followed by the prefix form, which released programs use, and not by a query. */
+static bool has_prefix_filter(const struct args *a)
+{
+    static const char *const words[] = {"TAG", "NUMERIC", "AND", "OR"};
+    struct args ahead = *a;
+    return args_word(&ahead, "FILTER") && args_any_word(&ahead, words, COUNT_OF(words));
+}
+
 static bool read_weights(struct call *c, struct hybrid *h, struct args *a)
 {
     for (uint32_t leg = 0; leg < LEGS; leg++) {
@@ -357,14 +390,13 @@ static bool read_search_option(struct call *c, struct hybrid *h, struct args *a)
                      (const char *)mode.data);
         return false;
     }
-    if (args_word(a, "FILTER")) {
-        struct buf text;
-        buf_init(&text, MEM_EXEC);
+    if (has_prefix_filter(a) && args_word(a, "FILTER")) {
+        struct buf text = {.tag = MEM_EXEC};
         bool ok = read_filter(a, &text, 0, &leaves);
-        h->legs[WORDS].filter = h->legs[DENSE].filter = h->legs[SPARSE].filter = keep(h, &text);
-        return ok || refuse(c, "ERR FILTER too complex or malformed: up to 16 of TAG @f v and "
-                               "NUMERIC @f min max, "
-                               "in 4 levels of AND n and OR n");
+        struct bytes query = keep(h, &text);
+        return ok ? add_filter(c, h, WORDS, query)
+                  : refuse(c, "ERR FILTER too complex or malformed: write it as a query, such as "
+                              "\"@owner:{ann}\"");
     }
     return read_option(c, h, a);
 }

@@ -186,7 +186,7 @@ static void join_judged(struct call *c, void *candidates, const struct bytes *pa
     struct candidates *all = candidates;
     struct hybrid *h = all->hybrid;
     struct bytes part[ANSWER_PARTS_MAX];
-    if (c->conn == NULL || answers_failed(c, part, parts, count)) {
+    if (is_abandoned(c) || answers_failed(c, part, parts, count)) {
         hybrid_free(h);
         return;
     }

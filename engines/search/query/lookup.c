@@ -34,7 +34,7 @@ bool lookup_join(struct call *c, const struct bytes *parts, uint32_t count, stru
                  struct bytes *values)
 {
     struct bytes part[ANSWER_PARTS_MAX];
-    if (c->conn == NULL || answers_failed(c, part, parts, count)) return false;
+    if (is_abandoned(c) || answers_failed(c, part, parts, count)) return false;
     for (uint32_t i = 0; i < count; i++) {
         struct reader r = {part[i].data, part[i].data + part[i].len};
         field->name = read_bytes(&r);

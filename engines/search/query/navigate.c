@@ -150,7 +150,7 @@ static void join_graphs(struct call *c, void *arg, const struct bytes *parts, ui
 {
     struct navigation *n = arg;
     struct bytes part[SHARDS_MAX], *keys = new_frontier(n);
-    bool ok = c->conn != NULL && !answers_failed(c, part, parts, count), any_graph = false;
+    bool ok = !is_abandoned(c) && !answers_failed(c, part, parts, count), any_graph = false;
     n->hops_of = arena_alloc(&n->reply->arena, LINKS_MAX);
     for (uint32_t hop = 0; ok && hop <= n->hops; hop++)
         for (uint32_t i = 0; i < count; i++)

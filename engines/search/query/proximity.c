@@ -87,7 +87,7 @@ static void arrange(struct node *n, const struct find *f, bool is_in_and, bool i
         if (n->slop < 0) n->slop = f->slop;
         n->in_order |= f->in_order;
         n->has_slop = n->slop >= 0 || n->in_order;
-        if (n->has_slop && !is_placed) join_words(n, arena);
+        if (n->has_slop && (!is_placed || (n->slop == 0 && n->in_order))) join_words(n, arena);
     }
     n->term.keeps_places = is_placed;
     is_placed = node_is_group(n) && (is_placed || (n->kind == NODE_AND && n->has_slop));

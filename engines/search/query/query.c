@@ -11,7 +11,8 @@
  *   tag     = ["*"] piece {piece} ["*"] | "w'"pattern"'";  piece = word | '"'text'"' | "$"name
  *
  * A "$"name may stand for a word or a tag in all their forms, and for a whole pattern. Its value is never read as syntax.
- * Punctuation without a meaning separates words, as it does in texts; a backslash makes any character part of one. */
+ * Punctuation without a meaning separates words, as it does in texts; a backslash makes any character part of one.
+ * Words that only punctuation parts, as in SKU-1234, form one term, and there `-` and `~` are no operators. */
 #include "engines/search/query/query.h"
 
 #include <math.h>
@@ -37,7 +38,9 @@ struct parser {
     uint32_t depth, parts, words;
     uint32_t text_words; /* The words in the terms, of which a phrase has several. */
     size_t param_bytes_left;
+    const struct node *joined; /* The last result of read_joined() that has several words. */
     bool is_dialect_1;
+    bool has_escaped_param, unescapes_params; /* See read_both_spellings(). */
 };
 
 /* Operator precedence for dialect 1. An operator's operand extends over the following terms whose
@@ -131,12 +134,17 @@ static bool is_empty_quotes(const struct parser *p)
            (p->at == 0 || !is_word(p->data[p->at - 1]));
 }
 
+static bool is_idle_mark(uint8_t c)
+{
+    return c != 0 && strchr("!#&'+,./<=>?^`", c) != NULL;
+}
+
 /* Skips the spaces, control characters and punctuation between words. */
 static void skip_gap(struct parser *p)
 {
     for (; p->at < p->len && !is_arrow(p) && !is_empty_quotes(p); p->at++) {
         uint8_t c = p->data[p->at];
-        if (c == 0 || (c > ' ' && c != 0x7f && strchr("!#&'+,./<=>?^`", c) == NULL)) return;
+        if (c == 0 || (c > ' ' && c != 0x7f && !is_idle_mark(c))) return;
     }
 }
 
@@ -296,26 +304,15 @@ static bool read_quoted(struct parser *p, uint8_t quote, struct bytes *out)
     return true;
 }
 
-/* Reads the word of a pattern, either literally or from a $parameter. Backslashes in a parameter's
- * value are doubled, so that the result is escaped either way. */
+/* Reads the word of a pattern, either literally or from a $parameter. Backslashes stay in both. */
 static bool read_pattern_word(struct parser *p, struct bytes *out)
 {
-    struct bytes value;
     if (peek(p) != '$') {
         *out = read_raw(p);
         return out->len > 0 || syntax(p) != NULL;
     }
     p->at++;
-    if (!read_param(p, &value)) return false;
-    *out = value;
-    if (value.len == 0 || memchr(value.data, '\\', value.len) == NULL) return true;
-    uint8_t *to = arena_alloc(p->arena, 2 * value.len);
-    *out = bytes_view(to, 0);
-    for (size_t i = 0; i < value.len; i++) {
-        if (value.data[i] == '\\') to[out->len++] = '\\';
-        to[out->len++] = value.data[i];
-    }
-    return true;
+    return read_param(p, out);
 }
 
 /* Reads a wildcard, from `w'` on. */
@@ -390,11 +387,42 @@ static struct node *read_plain(struct parser *p, struct args fields)
     size_t from = p->at;
     if (!read_pattern_word(p, &word)) return NULL;
     bool open = peek(p) == '*';
-    /* A parameter's value is split into words in the same way as a document's text. */
-    if (!open && p->data[from] == '$') word = unescape(p, word);
     p->at += open;
     struct node *n = make_word(p, fields, open ? TEXT_PREFIX : TEXT_WORD, word);
     return n == NULL || open || p->data[from] == '$' ? n : or_its_pieces(p, n);
+}
+
+/* Skips the punctuation between the word just read and another, as in `SKU-1234` and `1.5`. Returns
+ * false, without moving, if no word follows so. Only hyphens and tildes keep *is_phrase. */
+static bool take_joint(struct parser *p, bool *is_phrase)
+{
+    size_t at = p->at;
+    bool joins = false;
+    for (uint8_t c; (c = peek_at(p, at)) == '-' || c == '~' || is_idle_mark(c); at++)
+        joins |= c == '-' || c == '~';
+    uint8_t next = peek_at(p, at);
+    if (at == p->at || p->data[p->at - 1] == '*' || !(is_word(next) || next == '\\' || next == '$'))
+        return false;
+    p->at = at;
+    *is_phrase &= joins;
+    return true;
+}
+
+/* Adds the words that punctuation joins to `first`, so that a field or a sign applies to all. */
+static struct node *read_joined(struct parser *p, struct node *first)
+{
+    struct node *last = first;
+    bool is_phrase = true;
+    while (last != NULL && first->kind != NODE_ALL && take_joint(p, &is_phrase))
+        last = last->next = read_plain(p, first->fields);
+    if (last == NULL || last == first) return last;
+    struct node *all = make(p, NODE_AND, first->fields);
+    if (all == NULL) return NULL;
+    all->kids = first;
+    all->has_slop = all->in_order = is_phrase;
+    all->slop = is_phrase ? 0 : -1;
+    p->joined = all;
+    return all;
 }
 
 static struct node *read_missing(struct parser *p, struct args fields)
@@ -462,28 +490,29 @@ static bool read_bare_piece(struct parser *p, struct buf *tag)
     return true;
 }
 
-/* Between quotes, a backslash before a letter or a digit is part of the tag. */
-static bool read_quoted_piece(struct parser *p, struct buf *tag)
+/* In quotes and parameters, a backslash before a letter or a digit is part of the tag. */
+static void add_unescaped(struct buf *tag, struct bytes text)
 {
-    struct bytes text;
-    uint8_t quote = p->data[p->at++];
-    if (!read_quoted(p, quote, &text)) return false;
     for (size_t i = 0; i < text.len; i++) {
         uint8_t next = i + 1 < text.len ? text.data[i + 1] : 'a';
         i += text.data[i] == '\\' && (!is_word(next) || next == '_' || next >= 0x80);
         buf_add_byte(tag, text.data[i]);
     }
-    return true;
 }
 
 static bool read_piece(struct parser *p, struct buf *tag)
 {
-    struct bytes value;
-    if (peek(p) == '"') return read_quoted_piece(p, tag);
-    if (peek(p) != '$') return read_bare_piece(p, tag);
+    struct bytes text;
+    uint8_t first = peek(p);
+    if (first != '"' && first != '$') return read_bare_piece(p, tag);
     p->at++;
-    if (!read_param(p, &value)) return false;
-    buf_add_bytes(tag, value);
+    if (!(first == '"' ? read_quoted(p, first, &text) : read_param(p, &text))) return false;
+    if (first == '$' && !p->unescapes_params) {
+        p->has_escaped_param |= text.len > 0 && memchr(text.data, '\\', text.len) != NULL;
+        buf_add_bytes(tag, text);
+    } else {
+        add_unescaped(tag, text);
+    }
     return true;
 }
 
@@ -527,15 +556,32 @@ static struct node *read_tag(struct parser *p, struct args fields)
     return n;
 }
 
+/* Clients of RediSearch escape the tag in a parameter, and others pass it as it is stored. So a value
+ * with a backslash gives two nodes, and matches either way. */
+static struct node *read_both_spellings(struct parser *p, struct args fields)
+{
+    size_t from = p->at;
+    p->has_escaped_param = false;
+    struct node *plain = read_tag(p, fields);
+    if (plain == NULL || !p->has_escaped_param) return plain;
+    p->at = from;
+    p->unescapes_params = true;
+    struct node *unescaped = read_tag(p, fields);
+    p->unescapes_params = false;
+    if (unescaped == NULL) return NULL;
+    if (unescaped->text.len < plain->text.len) plain->next = unescaped;
+    return plain;
+}
+
 static struct node *read_tags(struct parser *p, struct args fields)
 {
     struct node *any = make(p, NODE_OR, fields);
     struct node **last = any == NULL ? NULL : &any->kids;
     while (last != NULL) {
-        struct node *tag = read_tag(p, fields);
+        struct node *tag = read_both_spellings(p, fields);
         if (tag == NULL) return NULL;
         *last = tag;
-        last = &tag->next;
+        last = tag->next != NULL ? &tag->next->next : &tag->next;
         if (take(p, '}')) return any->kids->next == NULL ? any->kids : any;
         if (!take(p, '|')) return syntax(p);
     }
@@ -828,7 +874,7 @@ static struct node *read_one(struct parser *p, struct args fields)
     case '(':
         return read_group(p, fields);
     case '*':
-        return read_star(p, fields);
+        return read_joined(p, read_star(p, fields));
     case '%':
         return read_fuzzy(p, fields);
     case '@':
@@ -845,7 +891,7 @@ static struct node *read_one(struct parser *p, struct args fields)
         return read_wildcard(p, &text) ? make_word(p, fields, TEXT_WILDCARD, text) : NULL;
     if (next_is(p, "ismissing(")) return read_missing(p, fields);
     if (next_is(p, "exists($")) return read_exists(p);
-    return starts_word(p) || peek(p) == '$' ? read_plain(p, fields) : syntax(p);
+    return starts_word(p) || peek(p) == '$' ? read_joined(p, read_plain(p, fields)) : syntax(p);
 }
 
 static struct node *read_part(struct parser *p, struct args fields)
@@ -899,8 +945,10 @@ static struct node *read_all(struct parser *p, struct args fields)
     do {
         struct node *n = read_part(p, fields);
         if (n == NULL) return NULL;
-        *last = n;
-        last = &n->next;
+        /* SLOP counts the words of `1.5` like their neighbours. */
+        *last = n == p->joined && !n->has_slop && n->weight == 1 ? n->kids : n;
+        while (*last != NULL)
+            last = &(*last)->next;
     } while (!ends_all(p));
     return join(p, NODE_AND, fields, first);
 }

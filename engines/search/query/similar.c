@@ -32,7 +32,7 @@ struct asking *similar_new(struct call *c, uint32_t first, similar_option *own, 
         while (from < a.at)
             argv[argc++] = a.v[from++];
     }
-    if (why.len == 0 && (seen.sort_by.len > 0 || seen.has_sparse || seen.expand_hops > 0 ||
+    if (why.len == 0 && (seen.sorts_count > 0 || seen.has_sparse || seen.expand_hops > 0 ||
                          seen.has_as_of || seen.explains_score))
         buf_addf(&why,
                  "ERR %s takes neither SORTBY nor SPARSE nor EXPAND nor AS_OF nor EXPLAINSCORE",

@@ -166,7 +166,7 @@ static void join_tags(struct call *c, void *arg, const struct bytes *parts, uint
 {
     struct bytes part[ANSWER_PARTS_MAX];
     (void)arg;
-    if (c->conn == NULL || answers_failed(c, part, parts, count)) return;
+    if (is_abandoned(c) || answers_failed(c, part, parts, count)) return;
     struct merging *m = mem_alloc(MEM_EXEC, sizeof *m);
     *m = (struct merging){.wire.tag = MEM_REPLY, .proto = c->reply->proto};
     arena_init(&m->arena);

@@ -192,8 +192,10 @@ void ask_run_in_script(const struct request *rq, struct reply *reply)
 {
     struct worker *w = worker_self();
     if (one_address.searches_other_nodes(w))
-        reply_error(reply, "ERR a script cannot query by labels in a cluster of several primaries: "
-                           "send the query by itself");
+        reply_error(
+            reply,
+            "ERR a script cannot search or query by labels in a cluster of several primaries: "
+            "send the query by itself");
     else
         run_query(w, NULL, rq, reply);
 }

@@ -682,6 +682,7 @@ static void run_begin(struct call *call)
                                   .writes.tag = MEM_CONN,
                                   .conflict.tag = MEM_CONN,
                                   .read_committed = options == 1};
+        t->draft.is_interactive = true;
         c->module[CONN_MODULE(txn)] = t;
         c->flags |= CONN_TXN;
         note_use(t);

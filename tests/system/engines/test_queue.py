@@ -350,3 +350,20 @@ def test_kills_lose_nothing_and_repeat_nothing_acknowledged(tmp_path, kills):
     with start_moon(shards=2, folder=str(tmp_path), appendonly="yes") as node:
         for load in loads:
             assert load.judge(node) <= 3 * kills  # A message can be dead without its last delivery being seen, if a kill lost the reply of that POP.
+
+
+@pytest.mark.parametrize("others", [0, 300])
+def test_a_txn_commits_only_with_the_current_delivery(others):
+    """With many other messages, the transaction copies only a part of the queue."""
+    with start_moon(shards=2) as node, node.client() as c:
+        def work(receipt):
+            return c.pipeline_raw([("TXN", "BEGIN"), ("INCR", "done"), ("MQ", "ACK", "q", receipt), ("TXN", "COMMIT")])[-1] == b"+OK\r\n"
+        c.pipeline([("MQ", "CREATE", "q"), *[("MQ", "PUSH", "q", "f", "v" * 99)] * (1 + others)])
+        [[message, _, late, _]] = c.call("MQ", "POP", "q", "WITHRECEIPTS")
+        assert c.call("MQ", "NACK", "q", late) == 1 and not work(late)
+        [[_, _, current, _]] = c.call("MQ", "POP", "q", "WITHRECEIPTS")
+        assert [work(late), work(current), work(late), work(current), work(message)] == [False, True, False, False, False]
+        assert c.call("MQ", "ACK", "q", late) == 0
+        assert c.pipeline([("MULTI",), ("MQ", "ACK", "q", late), ("MGET", "a", "b", "c"), ("EXEC",)])[-1][0] == 0
+        c.call("DEL", "q")
+        assert not work(current) and c.call("GET", "done") == b"1"

@@ -553,3 +553,10 @@ def test_scripts_and_functions_know_valkeys_name_for_the_server():
         assert c.call("EVAL", "return server.call('INCR', KEYS[1])", 1, "n") == 1
         c.call("FUNCTION", "LOAD", "#!lua name=l\nserver.register_function('up', function(keys) return server.call('INCR', keys[1]) end)")
         assert c.call("FCALL", "up", 1, "n") == 2
+
+
+def test_cjson_can_keep_empty_arrays_until_the_script_ends():
+    again = "return cjson.encode(cjson.decode(ARGV[1]))"
+    with start_moon() as node, node.client() as c:
+        assert c.call("EVAL", "cjson.decode_array_with_array_mt(true) " + again, 0, "[[],{},[1,[]]]") == b"[[],{},[1,[]]]"
+        assert c.call("EVAL", again, 0, "[[]]") == b"[{}]"
