@@ -64,6 +64,8 @@ extern const struct one_address_hooks {
     bool (*may_publish)(const struct conn *c, const struct request *rq);
     /* Returns true if this node's replicas cannot vouch for the client's writes. c is NULL in a script. */
     bool (*wrote_elsewhere)(const struct conn *c);
+    /* Makes c's next WAIT ask all groups, because a commit on its behalf may write to any. */
+    void (*note_writes_anywhere)(struct conn *c);
     /* If c's TXN was forwarded to another node, aborts it there. */
     void (*abort_txn)(struct conn *c);
     /* Returns true if the reply to this command must include the results of the other nodes. */

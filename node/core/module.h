@@ -141,7 +141,7 @@ struct worker_module {
     module_conn *conn_opened, *conn_reset; /* conn_reset is called for the RESET command. */
     /* Fills in the module's own fields of *t. */
     void (*conn_describe)(const struct conn *c, struct conn_traits *t);
-    /* Called when a request was answered BUSY without going through admission. spec is NULL for
+    /* Called when a request was answered BUSY without going through admission, and for a refused TXN DO. spec is NULL for
      * an unknown command. */
     void (*conn_refused)(struct conn *c, const struct cmd_spec *spec);
     /* Implements CLIENT UNBLOCK. An empty error ends the wait as a timeout would. Returns false

@@ -35,8 +35,8 @@ TUNED = ("ioredis-tuned", "go-redis-tuned", "lettuce-tuned")
 class Writer:
     """A running program, the times of its writes, and its errors."""
 
-    def __init__(self, name, port):
-        built = BUILT.get(name.removesuffix("-tuned").removesuffix("-sentinel"))
+    def __init__(self, name, port, built=None):
+        built = built or BUILT.get(name.removesuffix("-tuned").removesuffix("-sentinel"))
         argv, folder = command(*built) if built else ([sys.executable, "through_failover.py"], f"{HERE}/python")
         self.name, self.writes, self.errors = name, [], []
         self.process = subprocess.Popen(dying_with_us([*argv, port, name]), cwd=folder, stdout=subprocess.PIPE, text=True)

@@ -124,7 +124,11 @@ class StormClient(threading.Thread):
         self.send([("EVAL", RUN_EACH, 1, self.draw.key("s"), *words)])
 
     def txn(self):
-        if self.send([("TXN", "BEGIN")]) == [b"OK"]:
+        if self.rng.random() < 0.3:
+            for txn in self.send([("TXN", "BEGIN", "WITHID")]) or []:
+                if isinstance(txn, bytes):
+                    self.send([*(("TXN", "DO", txn, *command) for command in self.some()), ("TXN", "COMMIT", txn)])
+        elif self.send([("TXN", "BEGIN")]) == [b"OK"]:
             publish = [("MQ", "PUBLISH", self.draw.key("q"), "f", 1)] if self.rng.random() < 0.1 else []
             self.send([*self.some(), *publish])
             self.send([("TXN", "COMMIT" if self.rng.random() < 0.9 else "ABORT")])

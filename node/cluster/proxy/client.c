@@ -187,6 +187,13 @@ const struct worker_module proxy_module = {.state_bytes = sizeof(struct proxy_wo
                                            .conn_opened = proxy_accepted,
                                            .conn_describe = describe};
 
+static void note_writes_anywhere(struct conn *c)
+{
+    const struct slotmap *m = c->worker->map;
+    EACH_OWNER (g, m)
+        written__note(proxy__client(c), m, (uint16_t)(g - m->groups));
+}
+
 const struct one_address_hooks one_address = {.searches_other_nodes = proxy_searches_other_nodes,
                                               .is_asked_for = proxy_is_asked_for,
                                               .is_standalone = proxy_is_standalone,
@@ -197,6 +204,7 @@ const struct one_address_hooks one_address = {.searches_other_nodes = proxy_sear
                                               .has_all_pends = proxy_has_all_pends,
                                               .may_publish = proxy_may_publish,
                                               .wrote_elsewhere = proxy_wrote_elsewhere,
+                                              .note_writes_anywhere = note_writes_anywhere,
                                               .abort_txn = proxy_abort_txn,
                                               .needs_shares = proxy_needs_shares,
                                               .add_shares = proxy_add_shares,

@@ -30,8 +30,8 @@ static bool is_quiet(const struct conn *c)
 {
     uint32_t busy = CONN_TLS | CONN_CLOSING | CONN_SENDING | CONN_PEER | CONN_CLOSE_AFTER_REPLY |
                     CONN_EOF | CONN_RECV_PAUSED;
-    return c != c->worker->running && c != c->worker->in_turn && !(c->flags & busy) &&
-           (c->waits & ~(uint32_t)WAIT_TURN) == 0 && c->pends_count == 0 &&
+    return c->stream.fd >= 0 && c != c->worker->running && c != c->worker->in_turn &&
+           !(c->flags & busy) && (c->waits & ~(uint32_t)WAIT_TURN) == 0 && c->pends_count == 0 &&
            c->session.reply_mode == REPLY_ON;
 }
 

@@ -347,6 +347,16 @@ static void place(struct worker *w, struct conn *c, struct request *rq)
         place_on(w, c, rq, shards_all());
 }
 
+/* A refused TXN DO must keep the COMMIT behind it from applying the rest. */
+COLD static void note_refused_step(struct conn *c, const struct cmd_spec *spec)
+{
+    if (spec == NULL || !spec->secrets.command || !(spec->acl & ACL_TRANSACTION) ||
+        (c->flags & (CONN_TXN | CONN_CLOSING)))
+        return;
+    FOR_MODULES(p, conn_refused)
+    p->conn_refused(c, spec);
+}
+
 static void admit_and_place(struct worker *w, struct conn *c, struct request *rq)
 {
     assert_slow(c->waits == 0 && !((c->flags & CONN_MULTI) && (c->flags & CONN_TXN)));
@@ -362,6 +372,8 @@ static void admit_and_place(struct worker *w, struct conn *c, struct request *rq
         multi__queue(c, rq);
     else if (outcome != ADMISSION_WAIT && in_multi)
         multi__abort(c);
+    else if (outcome == ADMISSION_REFUSED)
+        note_refused_step(c, rq->spec);
 }
 
 /* True if the request may write now. Inside MULTI only EXEC does, and a TXN checks for itself. */

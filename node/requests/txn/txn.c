@@ -21,6 +21,7 @@
 #include "node/requests/dispatch/barrier.h"
 #include "node/requests/dispatch/forward.h"
 #include "node/requests/pubsub/channels.h"
+#include "node/requests/txn/named.h"
 #include "node/requests/txn/rights.h"
 #include "shard/cmd/sort.h"
 #include "shard/exec/block.h"
@@ -30,9 +31,6 @@
     "ERR not in a cross-store transaction: send TXN BEGIN first, on this same connection"
 #define TOO_LONG                                                                                   \
     "ERR transaction too large: it has too many commands. Split it, or raise txn-max-bytes"
-#define IDLE_ERROR                                                                                 \
-    "EXECABORT the transaction was rolled back: it was idle for longer than txn-idle-timeout. "    \
-    "End it, and retry from TXN BEGIN"
 #define CONFLICT "-TXNCONFLICT"
 #define NOT_HERE                                                                                   \
     "TXNCONFLICT slot %u is moving, or has moved to another node. Nothing was committed: retry "   \
@@ -88,6 +86,7 @@ static void note_use(struct transaction *t)
 static void roll_back(struct transaction *t)
 {
     draft_discard(&t->draft);
+    t->draft.is_interactive = true; /* A transaction that went away may yet get a share here. */
     buf_free(&t->writes);
     note_use(t);
 }
@@ -117,10 +116,20 @@ void txn_abort(struct conn *c)
     if (txn_of(c) != NULL) end(txn_of(c));
 }
 
+static bool has_id(const struct cmd_spec *spec, uint32_t argc)
+{
+    return argc == 1 + (uint32_t)-spec->arity;
+}
+
 /* Reached only outside a transaction, because txn_request() handles COMMIT inside one. */
 static void run_commit(struct call *call)
 {
-    reply_error(call->reply, NOT_OPEN);
+    if (has_id(call->spec, call->argc))
+        named__run_end(call, VERB_COMMIT);
+    else
+        reply_error(call->reply, call->argc == (uint32_t)-call->spec->arity
+                                     ? NOT_OPEN
+                                     : "ERR syntax error: use TXN COMMIT [id]");
 }
 
 bool txn_is_commit(const struct cmd_spec *spec)
@@ -369,7 +378,7 @@ static bool is_doomed(struct transaction *t, char error[static TXN_ERROR_BYTES])
     if (t->refused > 0)
         text = (const char *)t->conflict.data;
     else if (t->outcome == TIMED_OUT)
-        text = IDLE_ERROR;
+        text = TXN_IDLE_ERROR;
     else if (txn_rights_recheck(&t->writes, t->conn) != NULL)
         text = "NOPERM the user has lost the right to a write of this transaction, which was "
                "rolled back. ACL LOG names it";
@@ -492,7 +501,11 @@ static enum admission txn_request(struct conn *c, struct request *rq)
     enum cmd_txn rule = rule_of(rq);
     note_use(t);
     if (t->outcome == TIMED_OUT && (rule != IN_TXN_PLAIN || txn_is_commit(rq->spec))) {
-        refuse(c, rq, IDLE_ERROR);
+        refuse(c, rq, TXN_IDLE_ERROR);
+    } else if (txn_is_commit(rq->spec) && rq->argc > (uint32_t)-rq->spec->arity) {
+        refuse(c, rq,
+               "ERR this connection's own transaction has no id, and was rolled back. End it with "
+               "TXN COMMIT alone");
     } else if (txn_is_commit(rq->spec)) {
         commit(t, rq);
     } else if (rule == IN_TXN_NESTED) {
@@ -662,62 +675,80 @@ struct draft txn_empty_draft(const struct worker *w, struct bytes scope)
         .shard = all_of(w)->shard, .queues = &all_of(w)->queues, .scope = scope_copy(scope)};
 }
 
+void txn__begin(struct conn *c, bool read_committed)
+{
+    struct transaction *t = mem_alloc(MEM_CONN, sizeof *t);
+    *t = (struct transaction){.draft = txn_empty_draft(c->worker, workspace_scope(c)),
+                              .worker = c->worker,
+                              .conn = c,
+                              .writes.tag = MEM_CONN,
+                              .conflict.tag = MEM_CONN,
+                              .read_committed = read_committed};
+    t->draft.is_interactive = true;
+    c->module[CONN_MODULE(txn)] = t;
+    c->flags |= CONN_TXN;
+    note_use(t);
+    stat_bump(&all_of(c->worker)->open, 1);
+}
+
 static void run_begin(struct call *call)
 {
     struct conn *c = call_conn(call);
-    uint32_t options = call->argc - (uint32_t)-call->spec->arity;
-    if (options > 1 || (options == 1 && !bytes_is(call->argv[call->argc - 1], "READCOMMITTED"))) {
-        reply_error(call->reply, "ERR syntax error: use TXN BEGIN [READCOMMITTED]");
+    uint32_t first = (uint32_t)-call->spec->arity;
+    bool read_committed = false, with_id = false;
+    for (uint32_t i = first; i < call->argc; i++) {
+        read_committed |= bytes_is(call->argv[i], "READCOMMITTED");
+        with_id |= bytes_is(call->argv[i], "WITHID");
+    }
+    if (call->argc != first + read_committed + with_id) {
+        reply_error(call->reply, "ERR syntax error: use TXN BEGIN [WITHID] [READCOMMITTED]");
     } else if (c->flags & CONN_MULTI) {
         reply_error(call->reply, "ERR cannot use TXN while in MULTI block");
     } else if (c->flags & CONN_TXN) {
         reply_error(
             call->reply,
             "ERR already in a cross-store transaction: end it with TXN COMMIT or TXN ABORT");
+    } else if (with_id) {
+        named__run_begin(call, read_committed);
     } else {
-        struct transaction *t = mem_alloc(MEM_CONN, sizeof *t);
-        *t = (struct transaction){.draft = txn_empty_draft(c->worker, workspace_scope(c)),
-                                  .worker = c->worker,
-                                  .conn = c,
-                                  .writes.tag = MEM_CONN,
-                                  .conflict.tag = MEM_CONN,
-                                  .read_committed = options == 1};
-        t->draft.is_interactive = true;
-        c->module[CONN_MODULE(txn)] = t;
-        c->flags |= CONN_TXN;
-        note_use(t);
-        stat_bump(&all_of(c->worker)->open, 1);
+        txn__begin(c, read_committed);
         reply_ok(call->reply);
     }
 }
 
 static void run_abort(struct call *call)
 {
-    if (txn_of(call_conn(call)) == NULL) {
+    if (has_id(call->spec, call->argc)) {
+        named__run_end(call, VERB_ABORT);
+    } else if (call->argc != (uint32_t)-call->spec->arity) {
+        reply_error(call->reply, "ERR syntax error: use TXN ABORT [id]");
+    } else if (txn_of(call_conn(call)) == NULL) {
         reply_error(call->reply, NOT_OPEN);
-        return;
+    } else {
+        txn_abort(call_conn(call));
+        reply_ok(call->reply);
     }
-    txn_abort(call_conn(call));
-    reply_ok(call->reply);
 }
 
 // clang-format off
 #define OF_TXN .group = "transactions", .since = "1.0.0"
 #define ROW(more) .flags = CMD_NOSCRIPT | CMD_LOADING | CMD_STALE | CMD_AT_ONCE | (more), .acl = ACL_TRANSACTION, OF_TXN
-#define ABORT .run_conn = run_abort, ROW(CMD_FAST), .complexity = "O(N), N the number of its keys and writes", .summary = "Ends a transaction and drops its writes.", .syntax = ""
-#define BEGIN .run_conn = run_begin, ROW(CMD_FAST), .complexity = "O(1)", .summary = "Begins a transaction whose commands answer at once and take effect at its commit.", .syntax = "[READCOMMITTED]"
-#define COMMIT .run_conn = run_commit, ROW(0), .complexity = "O(N), N the number of its keys and writes", .summary = "Applies all writes of a transaction, unless something that it used has changed.", .syntax = ""
+#define ABORT .run_conn = run_abort, ROW(CMD_FAST), .complexity = "O(N), N the number of its keys and writes", .summary = "Ends a transaction and drops its writes.", .syntax = "[id]"
+#define BEGIN .run_conn = run_begin, ROW(CMD_FAST), .complexity = "O(1)", .summary = "Begins a transaction whose commands answer at once and take effect at its commit.", .syntax = "[WITHID] [READCOMMITTED]"
+#define COMMIT .run_conn = run_commit, ROW(0), .complexity = "O(N), N the number of its keys and writes", .summary = "Applies all writes of a transaction, unless something that it used has changed.", .syntax = "[id]"
 static const struct cmd_spec subs[] = {
-    {.name = "ABORT", .arity = 2, .preset = PRESET_SESSION, ABORT},
+    {.name = "ABORT", .arity = -2, .preset = PRESET_SESSION, ABORT},
     {.name = "BEGIN", .arity = -2, .preset = PRESET_SESSION, BEGIN},
-    {.name = "COMMIT", .arity = 2, .preset = PRESET_SESSION, COMMIT},
+    {.name = "COMMIT", .arity = -2, .preset = PRESET_SESSION, COMMIT},
+    {.name = "DO", .run_conn = named__run_do, .arity = -4, .preset = PRESET_SESSION, ROW(CMD_SKIP_MONITOR | CMD_SKIP_SLOWLOG), .secrets = {.from = 3, .command = true},
+     .complexity = "That of the command.", .summary = "Runs a command inside the transaction with that id.", .syntax = "id command [arg [arg ...]]"},
     {.name = "HELP", .run_conn = spec_run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE, OF_TXN, .preset = PRESET_SESSION, .script = IN_SCRIPT_RUNS, .complexity = "O(1)", .summary = "Returns helpful text about the subcommands.", .syntax = ""},
 };
 static const struct cmd_spec rows[] = {
     {.name = "TXN", .arity = -2, OF_TXN, .preset = PRESET_ADMIN, .txn = IN_TXN_PLAIN, .complexity = "Depends on subcommand.", .summary = "A container for commands about interactive transactions.", .syntax = "", .subs = subs, .subs_count = COUNT_OF(subs)},
-    {.name = "TXN.ABORT", .arity = 1, .preset = PRESET_SESSION, ABORT},
+    {.name = "TXN.ABORT", .arity = -1, .preset = PRESET_SESSION, ABORT},
     {.name = "TXN.BEGIN", .arity = -1, .preset = PRESET_SESSION, BEGIN},
-    {.name = "TXN.COMMIT", .arity = 1, .preset = PRESET_SESSION, COMMIT},
+    {.name = "TXN.COMMIT", .arity = -1, .preset = PRESET_SESSION, COMMIT},
 };
 // clang-format on
 

@@ -6,6 +6,10 @@
 #include "engines/txn/draft.h"
 #include "node/core/worker.h"
 
+#define TXN_IDLE_ERROR                                                                             \
+    "EXECABORT the transaction was rolled back: it was idle for longer than txn-idle-timeout. "    \
+    "End it, and retry from TXN BEGIN"
+
 bool txn_is_commit(const struct cmd_spec *spec);
 bool txn_reads_committed(const struct conn *c);
 /* Returns true if the transaction depends on no data of this node. */

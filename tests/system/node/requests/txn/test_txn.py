@@ -318,7 +318,7 @@ def test_an_acknowledgement_copies_only_its_message_and_makes_room(a, b):
     first, second = shared_values(b, 600)
     run(b, "MQ CREATE q MAXLEN 601")
     with setting(b, "txn-max-bytes", 20000):
-        assert run(a, BEGIN, ("MQ", "ACK", "q", first), ("MQ", "ACK", "q", first), "MQ PUBLISH q n 1", COMMIT)[1:3] == [1, 0]
+        assert run(a, BEGIN, ("MQ", "ACK", "q", first, first), "MQ PUBLISH q n 1", COMMIT)[1] == 1
         run(a, BEGIN, ("MQ", "ACK", "q", second), "MQ PUBLISH q n 1")
         fails(a, "MQ PUBLISH q n 2", "QUEUEFULL")
     assert b.call("MQ", "LEN", "q") == 601
