@@ -36,7 +36,7 @@ REQUESTS = {
     "Redis's BACKUP commands": ("client", [("BACKUP", "START")], "unknown command"),
     "SCRIPT DEBUG": ("client", [("SCRIPT", "DEBUG", "YES")], "not available"),
     "DEBUG RELOAD NOSAVE": ("client", [("DEBUG", "RELOAD", "NOSAVE")], "loaded at a start only"),
-    "A search in a script": ("client", [("EVAL", "return redis.call(unpack(ARGV))", 0, *SEARCH)], "cannot be used in scripts"),
+    "With several primaries, a search in a script": ("one_address", [("EVAL", "return redis.call(unpack(ARGV))", 0, *SEARCH)], "cannot search"),
     "In a cluster, a search in a MULTI that uses keys of other nodes":
         ("one_address", [("MULTI",), ("SET", FAR, 1), SEARCH, ("EXEC",)], "cannot hold searches"),
     "In a cluster, a search in a MULTI before a write that could change its answer":

@@ -598,20 +598,6 @@ static bool read_bound(struct parser *p, double *out, bool *excluded)
     return read_number(p, out);
 }
 
-bool query_unit(struct bytes name, double *meters)
-{
-    static const struct {
-        const char *name;
-        double meters;
-    } units[] = {{"m", 1}, {"km", 1000}, {"ft", 0.3048}, {"mi", 1609.34}};
-    for (uint32_t i = 0; i < COUNT_OF(units); i++)
-        if (bytes_is(name, units[i].name)) {
-            *meters = units[i].meters;
-            return true;
-        }
-    return false;
-}
-
 static bool read_unit(struct parser *p, double *meters)
 {
     struct bytes unit;
@@ -1200,10 +1186,7 @@ bool query_read(struct query *q, struct bytes text, enum query_syntax syntax, st
 void query_escape(struct bytes text, struct buf *out)
 {
     for (size_t i = 0; i < text.len; i++) {
-        uint8_t c = text.data[i];
-        bool plain = (c >= '0' && c <= '9') || (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') ||
-                     c == '_' || c >= 0x80;
-        if (!plain) buf_add_byte(out, '\\');
-        buf_add_byte(out, c);
+        if (!is_word(text.data[i])) buf_add_byte(out, '\\');
+        buf_add_byte(out, text.data[i]);
     }
 }
