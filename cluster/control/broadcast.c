@@ -39,7 +39,6 @@ struct broadcast_link {
     struct topo_id via;    /* The third node through which the last piece went, or all zeros. */
     uint64_t via_until_ms; /* Until then no piece takes another way. */
     size_t arrived;        /* The bytes of the incoming batch so far. */
-    uint64_t unfinished;   /* Identifies the batch that has begun to arrive, or 0. */
     struct broadcast_reader reader;
 };
 
@@ -96,7 +95,7 @@ static void drop_unused(struct broadcast *b)
     size_t kept = 0;
     EACH_LINK(k, b)
     {
-        if (k->up || k->batch != NULL || k->notices.len > 0 || k->unfinished != 0 ||
+        if (k->up || k->batch != NULL || k->notices.len > 0 || 
             !topo_id_is_none(k->via))
             FIRST_LINK(b)[kept++] = *k;
     }
@@ -299,25 +298,15 @@ void broadcast_send(struct broadcast *b, struct loop *l)
 
 /* ---- Receiving pieces. */
 
-/* After a break, a member of 0.2 sends its batch again, although the first messages have been published. */
-static bool is_repeated(struct broadcast_link *k, const struct meta_piece *first)
-{
-    uint64_t id = first->data.len < first->total ? hash_bytes(first->data) ^ first->total : 0;
-    bool is_same = id != 0 && id == k->unfinished;
-    k->unfinished = is_same ? 0 : id;
-    return is_same;
-}
-
 static void take_piece(struct broadcast_link *k, const struct meta_piece *piece,
                        broadcast_read *read)
 {
     if (piece->offset != k->arrived)
         end_reading(k); /* A piece was lost, and so is the rest of its batch. */
-    if (piece->offset != k->arrived || (piece->offset == 0 && is_repeated(k, piece))) return;
+    if (piece->offset != k->arrived ) return;
     read(&k->reader, piece->data);
     k->arrived += piece->data.len;
     if (k->arrived < piece->total) return;
-    k->unfinished = 0;
     end_reading(k);
 }
 

@@ -195,7 +195,7 @@ enum cmd_proxy {
     VIA_FUNCTIONS, VIA_SCRIPTS, VIA_SCRIPTS_EXIST,
     /* These commands change definitions that all primaries hold, in any cluster-mode. */
     VIA_CATALOG, VIA_CATALOG_SUM,
-    /* Each of the following values has its own handling in node/cluster/proxy/route.c. */
+    /* Each of the following values has its own handling in node/cluster/ways/request.c. */
     VIA_SCAN, VIA_WATCH, VIA_UNWATCH, VIA_EXEC, VIA_DISCARD, VIA_RESET, VIA_WAIT, VIA_TRACKING,
     /* The reply covers all data and cannot be merged across nodes, so the command is refused if the
      * cluster has several groups. */

@@ -138,6 +138,7 @@ def test_a_cache_hears_of_changes_on_all_nodes(nodes):
     while heard(cache) != [b"invalidate", None]:
         pass
     move_slots(nodes[0], nodes[1], FAR_SLOT, FAR_SLOT)
+    assert nodes[2].call("GET", FAR) == b"1"  # Now the replica knows of the move too.
 
 
 @pytest.mark.parametrize("capa", ["proxy", "node"])
