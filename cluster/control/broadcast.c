@@ -95,8 +95,7 @@ static void drop_unused(struct broadcast *b)
     size_t kept = 0;
     EACH_LINK(k, b)
     {
-        if (k->up || k->batch != NULL || k->notices.len > 0 || 
-            !topo_id_is_none(k->via))
+        if (k->up || k->batch != NULL || k->notices.len > 0 || !topo_id_is_none(k->via))
             FIRST_LINK(b)[kept++] = *k;
     }
     b->links.len = kept * sizeof(struct broadcast_link);
@@ -303,7 +302,7 @@ static void take_piece(struct broadcast_link *k, const struct meta_piece *piece,
 {
     if (piece->offset != k->arrived)
         end_reading(k); /* A piece was lost, and so is the rest of its batch. */
-    if (piece->offset != k->arrived ) return;
+    if (piece->offset != k->arrived) return;
     read(&k->reader, piece->data);
     k->arrived += piece->data.len;
     if (k->arrived < piece->total) return;

@@ -40,7 +40,9 @@ static struct bytes position_of(struct reading r, struct bytes word, const struc
 {
     struct resp_value v = {.count = 0};
     (void)resp_value_parse(arena, reply->data, reply->len, &v, &(size_t){0});
-    if (!reply_is(reply, "*") || v.count == 0) return BYTES_LIT("0");
+    if (reply_is(reply, "-") && !reply_is(reply, "-ERR TSDB")) return word;
+    if (!reply_is(reply, "*") || v.count == 0)
+        return BYTES_LIT("0"); /* The key is empty or missing. */
     if (r.of_streams)
         return word.data[0] == '$' && v.items->count > 0 ? v.items->items->text : word;
     int64_t time = v.items->integer;
@@ -69,8 +71,8 @@ static void send_pinned(struct proxy_job *j)
     arena_rewind(arena, mark);
 }
 
-/* The questions need none of the user's rights. For a key that is missing or has another type they fail,
- * and the request itself then says what is right. */
+/* The questions need none of the user's rights. If one fails, as for a key of another type, the
+ * request itself says what is right. */
 static void ask_for_ends(struct proxy_job *j, const struct request *rq, struct reading r)
 {
     const struct kept_job kept = {r,

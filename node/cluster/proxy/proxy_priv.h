@@ -472,6 +472,7 @@ cmd_run_conn inquiry__run_ticket, inquiry__run_receipt;
 /* ---- What a client has written, for WAIT and WAITAOF (written.c). */
 void written__note(struct proxy_client *p, const struct slotmap *m, uint16_t group);
 void written__add(struct proxy_client *p, const struct written *w);
+bool written__may_be_lost(const struct conn *c);
 void written__follow_map(struct worker *w);
 enum proxy_verdict written__wait(struct conn *c, const struct request *rq);
 

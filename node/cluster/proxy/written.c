@@ -95,6 +95,11 @@ static bool has_any(const struct proxy_client *p,
     return false;
 }
 
+bool written__may_be_lost(const struct conn *c)
+{
+    return proxy__of(c) != NULL && has_any(proxy__of(c), may_be_lost);
+}
+
 /* The loss is judged after the answers, because a failover may have come while the command waited. */
 static void merge_counts(struct proxy_job *j, struct reply *r)
 {
@@ -138,7 +143,7 @@ bool proxy_wrote_elsewhere(const struct conn *c)
     const struct conn *caller = c != NULL ? c : w->running;
     const struct proxy_client *p = caller != NULL ? proxy__of(caller) : NULL;
     if (w->map == NULL || (caller != NULL && !proxy_is_one_address(caller))) return false;
-    if (p != NULL && has_any(p, may_be_lost)) return true;
+    if (caller != NULL && written__may_be_lost(caller)) return true;
     if (!cluster_has_other_groups(w)) return caller != NULL && !cluster_is_primary(w);
     uint16_t own = w->map->nodes[w->map_me].group;
     if (c == NULL || !cluster_is_primary(w) || own == SLOTMAP_NONE) return true;

@@ -172,7 +172,7 @@ static void forward_exec(struct conn *c, const struct request *rq, const struct 
     struct fragment *f = job__add(j, s->keys);
     f->asking = (flags & JOB_WATCHED) && j->client->watch.asking;
     fragment__add_command(f, &BYTES_LIT("MULTI"), 1);
-    multi_aim_at_one_node(c);
+    multi_aim_at_one_node(c, !written__may_be_lost(c));
     j->pend = multi_send_away(c, add_queued, f);
     add_exec(f, c, rq);
     /* A queued SELECT or AUTH decides how later requests are admitted. */

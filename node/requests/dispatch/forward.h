@@ -17,7 +17,7 @@ void dispatch__reply_error(struct conn *c, const char *error);
 uint64_t dispatch__shards_of(struct worker *w, const struct request *rq);
 bool multi__is_aborted(const struct conn *c);
 /* Makes multi_send_away() hand over all that one node needs for a MULTI of its own: also the queries,
- * WAIT, and commands such as SELECT. */
-void multi_aim_at_one_node(struct conn *c);
+ * commands such as SELECT, and `with_waits` WAIT. */
+void multi_aim_at_one_node(struct conn *c, bool with_waits);
 
 #endif

@@ -848,12 +848,13 @@ static bool is_served_here(const struct worker_module *by, struct conn *c, struc
 
 /* ---- An EXEC whose data commands run on other nodes */
 
-void multi_aim_at_one_node(struct conn *c)
+void multi_aim_at_one_node(struct conn *c, bool with_waits)
 {
     struct buf *queue = &multi_of(c)->queue;
     for (size_t at = sizeof(struct body); at < queue->len; at += entry_at(queue, at)->bytes) {
         struct entry *e = entry_at(queue, at);
-        bool needs_data = !e->is_data && (ask_is_query(e->spec) || e->spec->proxy == VIA_WAIT);
+        bool needs_data =
+            !e->is_data && (ask_is_query(e->spec) || (with_waits && e->spec->proxy == VIA_WAIT));
         body_of(queue)->data_count += needs_data;
         e->is_data |= needs_data;
         e->runs_twice = e->spec->follow != NULL;

@@ -13,6 +13,7 @@ from moonlib.copies import move_slots
 from moonlib.groups import groups_of, hand_over, in_sync, serving, set_mode
 from moonlib.resp import ReplyError, encode, value_of
 from moonlib.together import until
+from moonlib.workspaces import Workspace
 
 NUMBERS, USED_SLOTS = itertools.count(), set()
 
@@ -149,6 +150,22 @@ def test_a_blocked_reader_skips_nothing(nodes, change, is_local, read, add):
     assert b"2002" in reply and b"1001" not in reply
 
 
+@pytest.mark.parametrize("resp", [2, 3])
+def test_the_ends_are_found_for_any_client_and_key(nodes, resp):
+    """The user may not call the commands that find them."""
+    front, tag = nodes[1], new_key()
+    full, missing, text, series = (f"{{{tag}}}{n}" for n in range(4))
+    front.client().pipeline([("XADD", full, 1, "n", 1), ("SET", text, 1), ("TS.ADD", series, 1, 1), ("ACL", "SETUSER", "reader", "on", "nopass", "~*", "+xread", "+ts.read")])
+    with front.client(resp=resp) as reader:
+        soon(lambda: reader.call_raw("AUTH", "reader", "any") == b"+OK\r\n")
+        assert reader.call("XREAD", "BLOCK", 1, "STREAMS", full, missing, "$", "+") is None
+        assert b"1-0" in reader.call_raw("XREAD", "BLOCK", 1, "STREAMS", missing, full, "$", "+")
+        assert reader.call_raw("XREAD", "BLOCK", 1, "STREAMS", full, text, "$", "$").startswith(b"-WRONGTYPE")
+        assert [len(reader.call("TS.READ", key, end, "BLOCK", 1, 1)) for key, end in ((series, "$"), (series, "+"), (missing, "$"))] == [0, 1, 0]
+    with Workspace(front, "SPREAD").client() as tenant:
+        assert tenant.pipeline([("XADD", "events", 1, "n", 1), ("XREAD", "BLOCK", 1, "STREAMS", "events", "$")])[1] is None
+
+
 @CHANGES
 @pytest.mark.parametrize("is_local", [False, True], ids=["forwarded", "local"])
 def test_wait_follows_a_write_that_was_kept(nodes, change, is_local):
@@ -182,6 +199,7 @@ def test_wait_confirms_nothing_that_a_failover_may_have_dropped(wait, mode):
         serving(groups[0])
         primary.start()
         in_sync(groups[0])
+        assert mode == "sync" or client.pipeline([("MULTI",), ("GET", key), wait, ("EXEC",)])[-1][1] in (0, [0, 0])
         for reply in client.pipeline([wait, wait]):
             assert str(reply).startswith("IOERR A primary was lost") if mode == "async" else not isinstance(reply, ReplyError)
         assert client.pipeline([("SET", key, 3), wait])[1] >= wanted and confirmed.call(*wait) >= wanted
