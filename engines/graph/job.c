@@ -16,6 +16,7 @@
 #include "shard/base/memory/account.h"
 #include "shard/cmd/store.h"
 #include "shard/exec/images.h"
+#include "shard/exec/shapes.h"
 
 #define FIRST_SLICE_US 250u
 #define COSTLY_US 40u /* A read that takes longer than this is worth handing to another thread. */
@@ -326,7 +327,9 @@ static void answer(struct exec *x, struct gjob *j, struct graph_value *v)
         else
             reply_raw(x->reply, buf_bytes(&j->out.wire));
     }
-    if (v != NULL && j->request.native == NULL) gslowlog_note(v, x, gjob_elapsed_ns(j));
+    if (j->request.native != NULL) return;
+    if (v != NULL) gslowlog_note(v, x, gjob_elapsed_ns(j));
+    shapes_note_query(x->spec, x->argv, x->argc, gjob_elapsed_ns(j), j->state == GQUERY_FAILED);
 }
 
 /* Returns true if the job has ended. */

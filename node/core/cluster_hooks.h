@@ -31,6 +31,7 @@ enum proxy_merge {
     MERGE_DISTINCT, /* Replies the number of distinct names in the arrays. */
     MERGE_LINES,    /* Concatenates texts. */
     MERGE_QUERIES,  /* For QUERY LIST: lists one query for each client. */
+    MERGE_SHAPES,   /* For QUERY STATS: adds up the rows of equal shapes. */
     MERGE_ANY,      /* Replies 1 if any node does. */
     MERGE_SUCCESS,  /* Takes the first reply that is not an error. */
     MERGE_KEYSPACE, /* For INFO: makes the Keyspace section count the keys of all groups. */

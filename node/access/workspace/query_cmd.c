@@ -1,10 +1,11 @@
-/* QUERY LIST and QUERY KILL. They run on the connection's thread and ask no shard, so they work
+/* QUERY LIST, KILL and STATS. They run on the connection's thread and ask no shard, so they work
  * while a query occupies one. A connection in a workspace sees only that workspace's queries.
  * At the one address they cover all nodes. */
 #include "node/access/workspace/workspace.h"
 #include "node/core/cluster_hooks.h"
 #include "node/core/commands.h"
 #include "shard/exec/running.h"
+#include "shard/exec/shapes.h"
 
 struct listing {
     struct reply *reply;
@@ -72,6 +73,25 @@ static void run_kill(struct call *c)
     one_address.merge_with_nodes(c, start, MERGE_ANY, c->argv, c->argc);
 }
 
+static void run_stats(struct call *c)
+{
+    size_t start = c->reply->out->len;
+    struct buf rows = {.tag = MEM_REPLY};
+    if (c->argc == 2) {
+        shapes_list(workspace_scope(call_conn(c)), &rows);
+        shapes_reply(&rows, c->reply);
+        buf_free(&rows);
+    } else if (c->argc == 3 && bytes_is(c->argv[2], "RESET")) {
+        shapes_reset(workspace_scope(call_conn(c)));
+        reply_ok(c->reply);
+    } else {
+        reply_error(c->reply, "ERR syntax error: use QUERY STATS [RESET]");
+        return;
+    }
+    one_address.merge_with_nodes(c, start, c->argc == 2 ? MERGE_SHAPES : MERGE_SUCCESS, c->argv,
+                                 c->argc);
+}
+
 // clang-format off
 #define ROW .group = "server", .since = "1.0.0", .preset = PRESET_SESSION
 #define ADMIN .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_LOADING | CMD_STALE | CMD_ALLOW_BUSY, .complexity = "O(N), N the queries in flight"
@@ -80,9 +100,11 @@ static const struct cmd_spec subs[] = {
      .complexity = "O(1)", .summary = "Returns helpful text about the subcommands.", .syntax = ""},
     {.name = "KILL", .run_conn = run_kill, .arity = 3, ADMIN, ROW, .summary = "Ends the query or long command of a client.", .syntax = "client-id"},
     {.name = "LIST", .run_conn = run_list, .arity = 2, ADMIN, ROW, .summary = "Lists the queries and long commands in flight.", .syntax = "", .tips = "nondeterministic_output"},
+    {.name = "STATS", .run_conn = run_stats, .arity = -2, .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_LOADING | CMD_STALE, ROW, .complexity = "O(1)",
+     .summary = "Lists the costliest shapes of searches, graph queries and transactions.", .syntax = "[RESET]", .tips = "nondeterministic_output"},
 };
 static const struct cmd_spec rows[] = {
-    {.name = "QUERY", .arity = -2, ROW, .complexity = "Depends on subcommand.", .summary = "A container for commands about running queries.",
+    {.name = "QUERY", .arity = -2, ROW, .complexity = "Depends on subcommand.", .summary = "A container for commands about queries.",
      .syntax = "", .subs = subs, .subs_count = COUNT_OF(subs)},
 };
 // clang-format on

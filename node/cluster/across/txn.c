@@ -198,7 +198,7 @@ static void run(struct attempt *a)
     if (a->conn == NULL) return;
     struct bytes reply = is_committed ? BYTES_LIT("+OK\r\n") : error_of(a);
     proxy_abort_txn(a->conn);
-    txn_count_outcome(a->worker, reply);
+    txn_count_outcome(a->conn, reply);
     conn_answer(a->conn, a->pend, reply);
 }
 

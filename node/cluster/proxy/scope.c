@@ -16,7 +16,7 @@
  * change the state of a connection. A command's name covers all its subcommands. */
 static const char about_a_node[] =
     " ping info role dbsize slowlog latency hotkeys pubsub config acl|log client|list client|kill"
-    " memory|stats cdc.slot cdc.read cluster|info cluster|nodes cluster|transactions"
+    " memory|stats query|stats cdc.slot cdc.read cluster|info cluster|nodes cluster|transactions"
     " cluster|getslotmigrations cluster|tagrules|list ";
 
 void scope__run(struct call *call)

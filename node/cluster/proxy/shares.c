@@ -3,6 +3,7 @@
  * nodes, so no node knows them all. The command first runs here, and the client's worker then adds
  * what the other nodes answer. */
 #include "node/cluster/proxy/proxy_priv.h"
+#include "shard/exec/shapes.h"
 #include "shard/resp/fields.h"
 
 #define KEYSPACE "# Keyspace\r\n"
@@ -35,6 +36,39 @@ static void merge_queries(struct proxy_job *j, struct reply *r)
     }
     key_locks_free(&clients);
     reply_later_done(r, later, count);
+}
+
+static uint8_t take_text(struct fragment *f, char *to, size_t room)
+{
+    (void)fragment__next_string(f);
+    struct bytes text = fragment__next_string(f);
+    if (text.len > room) text.len = room;
+    if (text.len > 0) memcpy(to, text.data, text.len);
+    return (uint8_t)text.len;
+}
+
+static void merge_shapes(struct proxy_job *j, struct reply *r)
+{
+    struct buf rows = {.tag = MEM_REPLY};
+    EACH_ANSWER(f, j)
+    for (int64_t left = fragment__next_count(f); left > 0; left--) {
+        struct shape_row row = {.calls = 0};
+        struct shape *s = &row.shape;
+        uint64_t *numbers[] = {&row.calls, &row.total_us, &row.max_us, &row.errors, &row.conflicts};
+        char id[SCOPE_ID_TEXT];
+        (void)fragment__next_count(f);
+        (void)take_text(f, s->command, sizeof s->command - 1);
+        s->name_len = take_text(f, s->name, sizeof s->name);
+        s->text_len = take_text(f, s->text, sizeof s->text);
+        (void)scope_from_id(bytes_view(id, take_text(f, id, sizeof id)), &s->scope);
+        for (uint32_t i = 0; i < COUNT_OF(numbers); i++) {
+            (void)fragment__next_string(f);
+            *numbers[i] = (uint64_t)fragment__next_number(f);
+        }
+        buf_add(&rows, &row, sizeof row);
+    }
+    shapes_reply(&rows, r);
+    buf_free(&rows);
 }
 
 static void merge_distinct(struct proxy_job *j, struct reply *r)
@@ -134,16 +168,16 @@ bool proxy_needs_shares(const struct call *c)
 void proxy_add_shares(struct call *c, size_t start, enum proxy_merge how, struct bytes question)
 {
     static job_merge *const merges[] = {
-        [MERGE_SUM] = replies__sum,       [MERGE_COUNTS] = replies__counts,
-        [MERGE_NAMES] = replies__names,   [MERGE_DISTINCT] = merge_distinct,
-        [MERGE_LINES] = merge_lines,      [MERGE_SUCCESS] = replies__first,
-        [MERGE_QUERIES] = merge_queries,  [MERGE_ANY] = merge_any,
-        [MERGE_KEYSPACE] = merge_keyspace};
+        [MERGE_SUM] = replies__sum,        [MERGE_COUNTS] = replies__counts,
+        [MERGE_NAMES] = replies__names,    [MERGE_DISTINCT] = merge_distinct,
+        [MERGE_LINES] = merge_lines,       [MERGE_SUCCESS] = replies__first,
+        [MERGE_QUERIES] = merge_queries,   [MERGE_ANY] = merge_any,
+        [MERGE_KEYSPACE] = merge_keyspace, [MERGE_SHAPES] = merge_shapes};
     if (!proxy_needs_shares(c) || (c->reply->errored && how != MERGE_SUCCESS)) return;
     const struct worker *w = call_conn(c)->worker;
     struct buf *out = c->reply->out;
-    bool lists =
-        how == MERGE_NAMES || how == MERGE_DISTINCT || how == MERGE_LINES || how == MERGE_QUERIES;
+    bool lists = how == MERGE_NAMES || how == MERGE_DISTINCT || how == MERGE_LINES ||
+                 how == MERGE_QUERIES || how == MERGE_SHAPES;
     struct proxy_job *j =
         job__new(call_conn(c), JOB_ONE_NODE_EACH | (lists ? JOB_MAY_FAIL : 0), merges[how]);
     job__add_answered(j, bytes_view(out->data + start, out->len - start));

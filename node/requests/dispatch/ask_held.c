@@ -182,7 +182,8 @@ void ask_run_held(struct conn *c, const struct request *rq, struct reply *reply)
     reply->errored = false;
     run_query(w, c, rq, reply);
     stat_bump(&w->shard.stats.commands, 1);
-    dispatch__count_call(w, rq, clock_ticks() - ticks, reply->muted ? 0 : reply->out->len - before);
+    dispatch__count_call(w, rq, clock_ticks() - ticks, reply->muted ? 0 : reply->out->len - before,
+                         reply->errored);
     w->shard.ticks = clock_ticks();
     if (reply->errored) stat_bump(&w->shard.cmd_stats[rq->spec->id].failed, 1);
     reply->errored |= errored;

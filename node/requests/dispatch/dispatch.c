@@ -18,6 +18,7 @@
 #include "shard/base/planted.h"
 #include "shard/exec/links.h"
 #include "shard/exec/meter.h"
+#include "shard/exec/shapes.h"
 
 const struct effect_feed *dispatch_feed;
 struct receipt_hooks receipt_hooks;
@@ -207,12 +208,14 @@ static uint64_t shards_by_keys(struct worker *w, struct request *rq)
 /* ---- Connection commands */
 
 void dispatch__count_call(struct worker *w, const struct request *rq, uint64_t ticks,
-                          uint64_t reply_bytes)
+                          uint64_t reply_bytes, bool failed)
 {
     assert_slow(worker_is_held(w));
     uint64_t ns = clock_ticks_to_ns(ticks);
     shard_count_call(&w->shard.cmd_stats[rq->spec->id], ticks, ns);
     worker_note_call(w, rq, ns, reply_bytes);
+    if (rq->spec->preset == PRESET_SEARCH && !(rq->spec->flags & CMD_SKIP_SLOWLOG))
+        shapes_note_query(rq->spec, rq->argv, rq->argc, ns, failed);
 }
 
 void dispatch__call(struct worker *w, struct conn *c, const struct request *rq, struct reply *reply)
@@ -231,7 +234,7 @@ void dispatch__call(struct worker *w, struct conn *c, const struct request *rq, 
     rq->spec->run_conn(&call);
     uint64_t spent = clock_ticks() - ticks;
     if (!everywhere__call_goes_on(w, rq, spent))
-        dispatch__count_call(w, rq, spent, reply->out->len - start);
+        dispatch__count_call(w, rq, spent, reply->out->len - start, reply->errored);
     w->shard.ticks = clock_ticks();
     if (reply->errored) stat_bump(&w->shard.cmd_stats[rq->spec->id].failed, 1);
 }

@@ -183,7 +183,7 @@ void dispatch__call(struct worker *w, struct conn *c, const struct request *rq,
                     struct reply *reply);
 /* Adds a connection command to the statistics, the slow log and the latency monitor. */
 void dispatch__count_call(struct worker *w, const struct request *rq, uint64_t ticks,
-                          uint64_t reply_bytes);
+                          uint64_t reply_bytes, bool failed);
 /* Finishes a reply that shard s has just written for c. */
 void dispatch__reply_end(struct conn *c, const struct shard *s, const struct reply *reply,
                          size_t start);

@@ -69,7 +69,7 @@ void worker_answer_took(struct everywhere *e, uint64_t ticks)
 /* Adds the command to the statistics after e's join function has run. If that function started a
  * follow-up call, `follows` inherits the command instead. */
 static void count_join(struct worker *w, const struct everywhere *e, struct everywhere *follows,
-                       uint64_t ticks, size_t reply_bytes)
+                       uint64_t ticks, const struct reply *reply)
 {
     struct open_call *call = e->call;
     if (call == NULL) return;
@@ -83,7 +83,7 @@ static void count_join(struct worker *w, const struct everywhere *e, struct ever
     struct for_conn running_for = w->running_for;
     worker_runs_for(
         w, (struct for_conn){.id = e->conn_id, .index = e->conn_index, .home = (uint16_t)w->index});
-    dispatch__count_call(w, &call->rq, call->ticks, reply_bytes);
+    dispatch__count_call(w, &call->rq, call->ticks, reply->out->len, reply->errored);
     w->running = running;
     w->running_for = running_for;
     mem_free(MEM_REPLY, call, call->bytes);
@@ -389,7 +389,7 @@ static bool run_join(struct worker *w, struct everywhere *e, struct call *call)
     a->joins = NULL;
     if (a->open == e) a->open = NULL;
     w->shard.ticks = clock_ticks(); /* Do not charge this time to the next command. */
-    count_join(w, e, a->follows, ticks, call->reply->out->len);
+    count_join(w, e, a->follows, ticks, call->reply);
     return a->asked;
 }
 

@@ -1,20 +1,15 @@
-/* The transactions with an id that began on one worker, on that worker. Each has a holder: a connection
- * without a socket, which is inside an ordinary TXN. So its commands are checked, routed and committed
+/* The transactions with an id that began on one worker, on that worker. Each has a holder: an inner
+ * connection, which is inside an ordinary TXN. So its commands are checked, routed and committed
  * like any others. Its errands run one at a time, and its outcome is kept for a COMMIT that comes again. */
 #include "node/requests/txn/named.h"
 
-#include <pthread.h>
-
 #include "engines/txn/draft.h"
 #include "node/access/acl/acl.h"
-#include "node/access/workspace/workspace.h"
-#include "node/core/cluster_hooks.h"
-#include "node/data/replication/group/client.h"
 #include "node/operator/config/config.h"
+#include "node/requests/inner/inner.h"
 #include "node/requests/txn/txn.h"
 #include "shard/base/rng.h"
 #include "shard/base/xxh3.h"
-#include "shard/resp/scan.h"
 
 #define OUTCOMES_MAX 32768u /* Of all workers together. */
 #define OUTCOME_KEPT_MS 60000u
@@ -30,44 +25,25 @@
                    "it. To mean it twice, number the requests: TXN DO id/1, TXN DO id/2")
 
 struct named {
+    /* Must be first: its callbacks cast it back. Its reply is that of the last step, or once the
+     * transaction has ended its outcome. */
+    struct inner holder;
+    struct worker *worker;
     struct stream_id key;
     uint64_t owner, used_ms;
-    struct conn *holder; /* NULL once it is freed. */
-    struct named *next_due, *next_ended;
-    bool is_due, has_ended, is_running, holder_has_sent, holder_is_closed;
+    struct named *next_ended;
+    bool has_ended;
     uint32_t steps;
     uint64_t last_digest;
     struct idtree writes;        /* The sender of each write, by the digest of its text. */
-    struct errand *first, *last; /* With is_running, the holder works on the first. */
-    struct buf reply;            /* That of the last step, or once it has ended the outcome. */
-    struct resp_scan scan;
-    size_t scanned;
-};
-
-struct all_named { /* Per-worker state. */
-    struct io io;
-    struct idtree by_key;
-    uint64_t serial, holders, ended_count;
-    struct named *due, *first_ended, *last_ended;
-    pthread_mutex_t lock; /* Guards the inbox. */
-    struct errand *_Atomic inbox, *inbox_last;
+    struct errand *first, *last; /* While the holder is running, it works on the first. */
 };
 
 static _Atomic uint32_t open_count;
 
-static struct all_named *all_of(const struct worker *w)
-{
-    return module_state(w, named_txn);
-}
-
-static struct named *held_by(const struct conn *c)
-{
-    return c->module[CONN_MODULE(named_txn)];
-}
-
 void named__post(struct worker *to, struct errand *e)
 {
-    struct all_named *all = all_of(to);
+    struct all_named *all = named__of(to);
     module_use(MODULE_named_txn);
     e->next = NULL;
     (void)pthread_mutex_lock(&all->lock);
@@ -88,47 +64,6 @@ static void answer(struct errand *e, struct bytes reply)
     named__post(e->home, e);
 }
 
-/* ---- The holder's stream. Its events may not be raised from inside these calls, so serve() does that. */
-
-static struct named *make_due(struct io_stream *s)
-{
-    struct conn *c = container_of(s, struct conn, stream);
-    struct named *t = held_by(c);
-    struct all_named *all = all_of(c->worker);
-    if (!t->is_due) {
-        t->next_due = all->due;
-        all->due = t;
-    }
-    t->is_due = true;
-    if (!worker_is_self(c->worker)) reactor_wake(&c->worker->shard.reactor);
-    return t;
-}
-
-static void stream_send(struct io *io, struct io_stream *s, const uint8_t *data, size_t len)
-{
-    struct named *t = make_due(s);
-    (void)io;
-    if (t->is_running) buf_add(&t->reply, data, len);
-    s->send_left = 0;
-    t->holder_has_sent = true;
-}
-
-static void stream_close(struct io *io, struct io_stream *s)
-{
-    (void)io;
-    make_due(s)->holder_is_closed = true;
-}
-
-static void stream_ignore(struct io *io, struct io_stream *s)
-{
-    (void)io, (void)s;
-}
-
-static const struct io_ops holder_ops = {.stream_send = stream_send,
-                                         .stream_close = stream_close,
-                                         .stream_pause = stream_ignore,
-                                         .stream_resume = stream_ignore};
-
 /* ---- Beginning and ending */
 
 uint64_t named__owner(const struct conn *c)
@@ -142,69 +77,55 @@ static void forget_writes(struct named *t)
         idtree_free_leaf(idtree_take_leaf(&t->writes));
 }
 
-/* Closing the holder rolls back whatever it has not committed. An empty outcome means t->reply. */
-static void end(struct worker *w, struct named *t, struct bytes outcome)
+/* Closing the holder rolls back whatever it has not committed. */
+static void end(struct named *t, struct bytes outcome)
 {
-    struct all_named *all = all_of(w);
+    struct worker *w = t->worker;
+    struct all_named *all = named__of(w);
     struct buf kept = {.tag = MEM_CONN};
     assert(!t->has_ended);
-    if (outcome.len == 0) outcome = buf_bytes(&t->reply);
     buf_add_bytes(&kept, outcome);
-    buf_free(&t->reply);
-    t->reply = kept;
+    buf_free(&t->holder.reply);
+    t->holder.reply = kept;
     t->has_ended = true;
     t->used_ms = reactor_mono_ms(&w->shard.reactor);
     forget_writes(t);
     open_count--;
     *(all->ended_count++ == 0 ? &all->first_ended : &all->last_ended->next_ended) = t;
     all->last_ended = t;
-    conn_close_now(t->holder);
+    if (t->holder.conn != NULL) conn_close_now(t->holder.conn);
 }
 
 static void forget_outcomes(struct worker *w, uint64_t before_ms)
 {
-    struct all_named *all = all_of(w);
+    struct all_named *all = named__of(w);
     while (all->ended_count > 0) {
         struct named *t = all->first_ended;
-        if (t->holder != NULL || t->is_due ||
+        if (t->holder.conn != NULL ||
             (t->used_ms >= before_ms && all->ended_count <= OUTCOMES_MAX / node.shards))
             return;
         all->first_ended = t->next_ended;
         all->ended_count--;
         (void)idtree_remove(&all->by_key, t->key);
-        buf_free(&t->reply);
+        buf_free(&t->holder.reply);
         mem_free(MEM_CONN, t, sizeof *t);
     }
 }
 
-static struct conn *open_holder(const struct conn *c, struct named *t)
-{
-    const struct flow_client *fc = c->module[CONN_MODULE(flow)];
-    struct conn *holder = conn__open_carried(c->worker, &all_of(c->worker)->io, c->peer);
-    holder->module[CONN_MODULE(named_txn)] = t;
-    holder->session = (struct session){.db = c->session.db,
-                                       .proto = c->session.proto,
-                                       .user = c->session.user,
-                                       .authenticated = true,
-                                       .access = c->session.access & ACCESS_NO_TOUCH,
-                                       .readonly = c->session.readonly,
-                                       .wants_proxy = true};
-    if (fc != NULL) flow__client(holder)->durability = fc->durability;
-    all_of(c->worker)->holders++;
-    return holder;
-}
+static void heard(struct inner *i), closed(struct inner *i);
 
 const char *named__begin(struct conn *c, bool read_committed, struct stream_id *key_out)
 {
-    struct all_named *all = all_of(c->worker);
+    struct all_named *all = named__of(c->worker);
     if (open_count >= config.maxclients)
         return "ERR too many open transactions: end them with TXN COMMIT or ABORT, or raise "
                "maxclients";
     struct named *t = mem_alloc(MEM_CONN, sizeof *t);
-    *t = (struct named){.key.ms = ++all->serial,
+    *t = (struct named){.holder = {.heard = heard, .closed = closed},
+                        .worker = c->worker,
+                        .key.ms = ++all->serial,
                         .owner = named__owner(c),
-                        .used_ms = reactor_mono_ms(&c->worker->shard.reactor),
-                        .reply.tag = MEM_CONN};
+                        .used_ms = reactor_mono_ms(&c->worker->shard.reactor)};
     rng_secret(&t->key.seq, sizeof t->key.seq);
     if (!idtree_try_add(&all->by_key, t->key, t)) {
         mem_free(MEM_CONN, t, sizeof *t);
@@ -212,13 +133,11 @@ const char *named__begin(struct conn *c, bool read_committed, struct stream_id *
     }
     module_use(MODULE_named_txn);
     open_count++;
-    t->holder = open_holder(c, t);
-    const char *error =
-        workspace_is_bound(c) ? workspace_bind(t->holder, workspace_scope(c)) : NULL;
+    const char *error = inner_open(&t->holder, c);
     if (error != NULL)
-        end(c->worker, t, BYTES_LIT(ABORTED));
+        end(t, BYTES_LIT(ABORTED));
     else
-        txn__begin(t->holder, read_committed);
+        txn__begin(t->holder.conn, read_committed);
     *key_out = t->key;
     return error;
 }
@@ -227,11 +146,11 @@ const char *named__begin(struct conn *c, bool read_committed, struct stream_id *
 
 static struct bytes reply_after_end(const struct named *t, enum verb verb)
 {
-    bool has_committed = t->reply.data[0] != '-';
-    if (verb == VERB_COMMIT || verb == VERB_FAIL) return buf_bytes(&t->reply);
+    bool has_committed = t->holder.reply.data[0] != '-';
+    if (verb == VERB_COMMIT || verb == VERB_FAIL) return buf_bytes(&t->holder.reply);
     if (has_committed) return BYTES_LIT(COMMITTED);
-    bool may_have = bytes_begins(buf_bytes(&t->reply), "-IOERR");
-    return verb == VERB_ABORT && !may_have ? BYTES_LIT("+OK\r\n") : buf_bytes(&t->reply);
+    bool may_have = bytes_begins(buf_bytes(&t->holder.reply), "-IOERR");
+    return verb == VERB_ABORT && !may_have ? BYTES_LIT("+OK\r\n") : buf_bytes(&t->holder.reply);
 }
 
 /* A client that has lost a reply sends the command again on another connection. Without a number that
@@ -247,29 +166,26 @@ static const char *check_step(struct named *t, const struct order *o, uint64_t d
 }
 
 /* Returns the errand's reply, or nothing if the holder has begun to run it. */
-static struct bytes start(struct worker *w, struct named *t, const struct errand *e)
+static struct bytes start(struct named *t, const struct errand *e)
 {
     const struct order *o = &e->order;
     if (!t->has_ended && (o->verb == VERB_ABORT || o->verb == VERB_FAIL))
-        end(w, t, o->verb == VERB_FAIL ? buf_bytes(&e->text) : BYTES_LIT(ABORTED));
-    if (!t->has_ended && !(t->holder->flags & CONN_TXN)) end(w, t, BYTES_LIT(CLOSED));
+        end(t, o->verb == VERB_FAIL ? buf_bytes(&e->text) : BYTES_LIT(ABORTED));
+    if (!t->has_ended && !(t->holder.conn->flags & CONN_TXN)) end(t, BYTES_LIT(CLOSED));
     if (t->has_ended) return reply_after_end(t, o->verb);
     uint64_t digest = xxh3(buf_bytes(&e->text));
-    t->used_ms = reactor_mono_ms(&w->shard.reactor);
-    if (o->step != 0 && o->step == t->steps && digest == t->last_digest && t->reply.len > 0)
-        return buf_bytes(&t->reply);
+    t->used_ms = reactor_mono_ms(&t->worker->shard.reactor);
+    if (o->step != 0 && o->step == t->steps && digest == t->last_digest && t->holder.reply.len > 0)
+        return buf_bytes(&t->holder.reply);
     const char *error = check_step(t, o, digest);
     if (error != NULL) {
-        end(w, t, bytes_of(error));
-        return buf_bytes(&t->reply);
+        end(t, bytes_of(error));
+        return buf_bytes(&t->holder.reply);
     }
     t->steps++;
     t->last_digest = digest;
-    t->is_running = true;
-    t->scanned = t->reply.len = 0;
-    t->scan = RESP_SCAN_ONE;
-    t->holder->session.proto = o->proto;
-    t->holder->stream.events->on_data(&t->holder->stream, e->text.data, e->text.len);
+    t->holder.conn->session.proto = o->proto;
+    inner_send(&t->holder, buf_bytes(&e->text), 1);
     return BYTES_LIT("");
 }
 
@@ -277,63 +193,47 @@ static struct errand *take_first(struct named *t)
 {
     struct errand *e = t->first;
     t->first = e->next;
-    t->is_running = false;
     return e;
 }
 
-static bool has_whole_reply(struct named *t)
+static void serve(struct named *t)
 {
-    if (!t->is_running || t->reply.len == t->scanned) return false;
-    int64_t len =
-        resp_scan(&t->scan, bytes_view(t->reply.data + t->scanned, t->reply.len - t->scanned));
-    assert(len >= 0);
-    t->scanned += (size_t)len;
-    return resp_scan_is_done(&t->scan);
-}
-
-static void finish(struct worker *w, struct named *t)
-{
-    struct errand *e = take_first(t);
-    t->used_ms = reactor_mono_ms(&w->shard.reactor);
-    if (e->order.verb == VERB_COMMIT) end(w, t, BYTES_LIT(""));
-    if (t->reply.len <= REPLY_KEPT_BYTES) {
-        answer(e, buf_bytes(&t->reply));
-        return;
-    }
-    buf_free(&e->text);
-    e->text = t->reply;
-    buf_init(&t->reply, MEM_CONN);
-    e->is_answered = true;
-    named__post(e->home, e);
-}
-
-static void free_holder(struct worker *w, struct named *t)
-{
-    bool commits = t->is_running && t->first->order.verb == VERB_COMMIT;
-    if (!t->has_ended) end(w, t, commits ? BYTES_LIT(NAMED_OUTCOME_UNKNOWN) : BYTES_LIT(CLOSED));
-    t->is_running = t->holder_is_closed = t->holder_has_sent = false;
-    t->holder->stream.events->on_gone(&t->holder->stream);
-    t->holder = NULL;
-    all_of(w)->holders--;
-}
-
-static void serve(struct worker *w, struct named *t)
-{
-    while (t->holder_has_sent && !(t->holder->flags & CONN_CLOSING)) {
-        t->holder_has_sent = false;
-        t->holder->stream.events->on_sent(&t->holder->stream, 0);
-    }
-    if (has_whole_reply(t)) finish(w, t);
-    if (t->holder_is_closed) free_holder(w, t);
-    while (t->first != NULL && !t->is_running) {
-        struct bytes reply = start(w, t, t->first);
+    while (t->first != NULL && !t->holder.is_running) {
+        struct bytes reply = start(t, t->first);
         if (reply.len > 0) answer(take_first(t), reply);
     }
 }
 
+static void heard(struct inner *i)
+{
+    struct named *t = (struct named *)i;
+    struct errand *e = take_first(t);
+    t->used_ms = reactor_mono_ms(&t->worker->shard.reactor);
+    if (e->order.verb == VERB_COMMIT) end(t, buf_bytes(&i->reply));
+    if (i->reply.len <= REPLY_KEPT_BYTES) {
+        answer(e, buf_bytes(&i->reply));
+    } else {
+        buf_free(&e->text);
+        e->text = i->reply;
+        buf_init(&i->reply, MEM_CONN);
+        e->is_answered = true;
+        named__post(e->home, e);
+    }
+    serve(t);
+}
+
+static void closed(struct inner *i)
+{
+    struct named *t = (struct named *)i;
+    bool commits = i->is_running && t->first->order.verb == VERB_COMMIT;
+    if (!t->has_ended) end(t, commits ? BYTES_LIT(NAMED_OUTCOME_UNKNOWN) : BYTES_LIT(CLOSED));
+    i->is_running = false;
+    serve(t);
+}
+
 static void receive(struct worker *w, struct errand *e)
 {
-    struct named *t = idtree_find(&all_of(w)->by_key, e->order.key);
+    struct named *t = idtree_find(&named__of(w)->by_key, e->order.key);
     if (t == NULL || t->owner != e->order.owner) {
         answer(e, BYTES_LIT(NAMED_UNKNOWN));
         return;
@@ -341,27 +241,15 @@ static void receive(struct worker *w, struct errand *e)
     e->next = NULL;
     *(t->first == NULL ? &t->first : &t->last->next) = e;
     t->last = e;
-    serve(w, t);
+    serve(t);
 }
 
 /* ---- Hooks that the worker calls (node/core/module.h) */
 
-static void close_holder(struct conn *c, void *ctx)
+void named__go_on(struct worker *w)
 {
-    (void)ctx;
-    if (held_by(c) != NULL) conn_close_now(c);
-}
-
-static void go_on(struct worker *w)
-{
-    struct all_named *all = all_of(w);
+    struct all_named *all = named__of(w);
     struct errand *arrived = NULL;
-    if (w->stage != WORKER_RUNS && all->holders > 0) worker_each_conn(w, close_holder, NULL);
-    for (struct named *t; (t = all->due) != NULL;) {
-        all->due = t->next_due;
-        t->is_due = false;
-        serve(w, t);
-    }
     if (all->inbox != NULL) {
         (void)pthread_mutex_lock(&all->lock);
         arrived = atomic_exchange(&all->inbox, NULL);
@@ -374,44 +262,36 @@ static void go_on(struct worker *w)
     forget_outcomes(w, 0);
 }
 
-static bool pending(const struct worker *w)
+bool named__pending(const struct worker *w)
 {
-    return all_of(w)->due != NULL || all_of(w)->inbox != NULL;
+    return named__of(w)->inbox != NULL;
 }
 
 static void time_out(struct conn *c, void *ctx)
 {
-    struct named *t = held_by(c);
+    struct named *t = (struct named *)inner_of(c);
     (void)ctx;
-    if (t == NULL || t->is_running || t->has_ended) return;
+    if (t == NULL || t->holder.heard != heard || t->holder.is_running || t->has_ended) return;
     uint64_t idle_ms = reactor_mono_ms(&c->worker->shard.reactor) - t->used_ms;
     if (idle_ms > (uint64_t)txn_settings.idle_s * 1000 + IDLE_GRACE_MS)
-        end(c->worker, t, BYTES_LIT("-" TXN_IDLE_ERROR "\r\n"));
+        end(t, BYTES_LIT("-" TXN_IDLE_ERROR "\r\n"));
 }
 
-static void cron(struct worker *w, int64_t now_ms)
+void named__cron(struct worker *w, int64_t now_ms)
 {
     uint64_t mono_ms = reactor_mono_ms(&w->shard.reactor);
     (void)now_ms;
-    if (all_of(w)->holders > 0 && txn_settings.idle_s > 0) worker_each_conn(w, time_out, NULL);
+    if (named__of(w)->by_key.count > named__of(w)->ended_count && txn_settings.idle_s > 0)
+        worker_each_conn(w, time_out, NULL);
     if (mono_ms > OUTCOME_KEPT_MS) forget_outcomes(w, mono_ms - OUTCOME_KEPT_MS);
 }
 
-static bool open_module(struct worker *w)
+bool named__open(struct worker *w)
 {
-    all_of(w)->io.ops = &holder_ops;
-    return pthread_mutex_init(&all_of(w)->lock, NULL) == 0;
+    return pthread_mutex_init(&named__of(w)->lock, NULL) == 0;
 }
 
-static void close_module(struct worker *w)
+void named__close(struct worker *w)
 {
     forget_outcomes(w, UINT64_MAX);
 }
-
-const struct worker_module named_txn_module = {.state_bytes = sizeof(struct all_named),
-                                               .on_demand = true,
-                                               .open = open_module,
-                                               .go_on = go_on,
-                                               .pending = pending,
-                                               .cron = cron,
-                                               .close = close_module};

@@ -3,8 +3,11 @@
 #ifndef MOON_NODE_REQUESTS_TXN_NAMED_H
 #define MOON_NODE_REQUESTS_TXN_NAMED_H
 
+#include <pthread.h>
+
 #include "node/core/worker.h"
 #include "shard/ds/idtree.h"
+#include "shard/exec/shapes.h"
 
 #define NAMED_UNKNOWN                                                                              \
     "-NOTXN this user has no transaction with that id, and nothing was changed. It has ended, or " \
@@ -38,6 +41,32 @@ struct errand {
     bool is_relayed, is_lost;
 };
 
+struct all_named { /* Per-worker state. */
+    struct idtree by_key;
+    uint64_t serial, ended_count;
+    uint64_t errands_out; /* Those of its clients. */
+    struct named *first_ended, *last_ended;
+    pthread_mutex_t lock; /* Guards the inbox. */
+    struct errand *_Atomic inbox, *inbox_last;
+};
+
+static inline struct all_named *named__of(const struct worker *w)
+{
+    return module_state(w, named_txn);
+}
+
+struct cost { /* Of a transaction, for QUERY STATS. */
+    struct shape shape;
+    uint64_t ticks;
+};
+
+struct sender { /* Per-connection state. */
+    struct errand *out;
+    uint64_t misses;
+    bool must_not_commit; /* A pipeline may have its COMMIT behind the TXN DO that was missed. */
+    struct cost *cost;    /* That of its own transaction, while another module commits it. */
+};
+
 /* ---- The transaction's side (named.c) */
 
 /* Begins a transaction for c's user on c's worker. Returns NULL, or the error. */
@@ -45,9 +74,14 @@ const char *named__begin(struct conn *c, bool read_committed, struct stream_id *
 uint64_t named__owner(const struct conn *c);
 /* Hands an errand to that worker. Any thread may call it. */
 void named__post(struct worker *to, struct errand *e);
+module_step named__go_on, named__close;
+module_asks named__pending;
+bool named__open(struct worker *w);
+void named__cron(struct worker *w, int64_t now_ms);
 
 /* ---- The client's side (named_cmd.c) */
 
+struct sender *named__sender(struct conn *c);
 void named__run_begin(struct call *call, bool read_committed);
 void named__run_do(struct call *call);
 void named__run_end(struct call *call, enum verb verb);

@@ -24,28 +24,16 @@
     "-EXECABORT TXN DO cannot run a command that is about a connection or a transaction. Nothing " \
     "was committed: send that command by itself\r\n"
 
-struct sender { /* Per-connection state. */
-    struct errand *out;
-    uint64_t misses;
-    /* A pipeline may have its COMMIT behind the TXN DO that was missed. */
-    bool must_not_commit;
-};
-
-static uint64_t *errands_out(const struct worker *w)
+struct sender *named__sender(struct conn *c)
 {
-    return module_state(w, txn_sender);
-}
-
-static struct sender *sender_of(struct conn *c)
-{
-    void **state = &c->module[CONN_MODULE(txn_sender)];
+    void **state = &c->module[CONN_MODULE(named_txn)];
     return *state != NULL ? *state : (*state = mem_zalloc(MEM_CONN, sizeof(struct sender)));
 }
 
 static void note_miss(struct conn *c)
 {
-    sender_of(c)->misses++;
-    sender_of(c)->must_not_commit = true;
+    named__sender(c)->misses++;
+    named__sender(c)->must_not_commit = true;
 }
 
 /* ---- Ids */
@@ -109,14 +97,14 @@ void named__come_home(struct errand *e)
     if (e->caller != NULL) one_address.caller_free(e->caller);
     if (c != NULL) {
         struct buf wrapped = {.tag = MEM_REPLY};
-        sender_of(c)->out = NULL;
+        named__sender(c)->out = NULL;
         if (e->is_lost && e->order.verb == VERB_DO) note_miss(c);
         if (e->is_relayed)
             reply_bulk(&(struct reply){.out = &wrapped, .proto = 2}, buf_bytes(&e->text));
         conn_answer_from(c, e->pend, e->is_relayed ? &wrapped : &e->text);
         buf_free(&wrapped);
     }
-    --*errands_out(e->home);
+    named__of(e->home)->errands_out--;
     buf_free(&e->text);
     mem_free(MEM_CONN, e, sizeof *e);
 }
@@ -143,9 +131,9 @@ static struct errand *new_errand(struct conn *c, const struct order *o, struct b
     struct errand *e = mem_alloc(MEM_CONN, sizeof *e);
     *e = (struct errand){
         .order = *o, .text = text, .home = c->worker, .conn = c, .pend = conn_pend(c)};
-    assert(sender_of(c)->out == NULL);
-    sender_of(c)->out = e;
-    ++*errands_out(c->worker);
+    assert(named__sender(c)->out == NULL);
+    named__sender(c)->out = e;
+    named__of(c->worker)->errands_out++;
     conn_wait(c, WAIT_ORDER);
     return e;
 }
@@ -198,7 +186,7 @@ static void send(struct call *call, struct bytes id, struct order o, struct buf 
         return;
     }
     o.owner = named__owner(c);
-    o.sender = c->id + (sender_of(c)->misses << 53);
+    o.sender = c->id + (named__sender(c)->misses << 53);
     o.proto = c->session.proto;
     if (o.verb == VERB_COMMIT && w->map != NULL) one_address.note_writes_anywhere(c);
     struct errand *e = new_errand(c, &o, text);
@@ -256,7 +244,7 @@ void named__run_do(struct call *call)
 
 void named__run_end(struct call *call, enum verb verb)
 {
-    struct sender *s = sender_of(call_conn(call));
+    struct sender *s = named__sender(call_conn(call));
     struct bytes id = call->argv[call->argc - 1];
     struct buf text = {.tag = MEM_CONN};
     if (is_refused_in_multi(call)) return;
@@ -280,32 +268,39 @@ static void conn_refused(struct conn *c, const struct cmd_spec *spec)
 
 static void conn_closed(struct conn *c)
 {
-    struct sender *s = c->module[CONN_MODULE(txn_sender)];
+    struct sender *s = c->module[CONN_MODULE(named_txn)];
     if (s == NULL) return;
     if (s->out != NULL) s->out->conn = NULL;
-    c->module[CONN_MODULE(txn_sender)] = NULL;
+    c->module[CONN_MODULE(named_txn)] = NULL;
+    if (s->cost != NULL) mem_free(MEM_CONN, s->cost, sizeof *s->cost);
     mem_free(MEM_CONN, s, sizeof *s);
 }
 
 static void describe(const struct conn *c, struct conn_traits *t)
 {
-    const struct sender *s = c->module[CONN_MODULE(txn_sender)];
+    const struct sender *s = c->module[CONN_MODULE(named_txn)];
     t->runs_elsewhere |= s != NULL && s->out != NULL;
 }
 
 static bool may_move(struct conn *c)
 {
-    return sender_of(c)->out == NULL;
+    return named__sender(c)->out == NULL;
 }
 
 static bool has_pending_work(const struct worker *w)
 {
-    return *errands_out(w) > 0;
+    return named__of(w)->errands_out > 0;
 }
 
-const struct worker_module txn_sender_module = {.state_bytes = sizeof(uint64_t),
-                                                .conn_refused = conn_refused,
-                                                .conn_closed = conn_closed,
-                                                .conn_describe = describe,
-                                                .conn_may_move = may_move,
-                                                .has_pending_work = has_pending_work};
+const struct worker_module named_txn_module = {.state_bytes = sizeof(struct all_named),
+                                               .on_demand = true,
+                                               .open = named__open,
+                                               .go_on = named__go_on,
+                                               .pending = named__pending,
+                                               .cron = named__cron,
+                                               .close = named__close,
+                                               .conn_refused = conn_refused,
+                                               .conn_closed = conn_closed,
+                                               .conn_describe = describe,
+                                               .conn_may_move = may_move,
+                                               .has_pending_work = has_pending_work};

@@ -26,6 +26,7 @@
 #include "shard/cmd/sort.h"
 #include "shard/exec/block.h"
 #include "shard/exec/links.h"
+#include "shard/exec/shapes.h"
 
 #define NOT_OPEN                                                                                   \
     "ERR not in a cross-store transaction: send TXN BEGIN first, on this same connection"
@@ -48,10 +49,12 @@ struct transaction {
     bool read_committed, stepping, step_ok;
     /* The transaction runs on another node, which counts its outcome (node/cluster/ways/txn.c). */
     bool is_away;
-    struct timer hold;    /* Armed while the commit waits for a repeated search. */
+    bool is_share, has_come_to_commit; /* With `is_share`, another node has forwarded it. */
+    struct timer hold;                 /* Armed while the commit waits for a repeated search. */
     uint64_t held_at;     /* The value of ask_releases() when the commit began to wait. */
     enum outcome outcome; /* How the transaction would be counted if it ended now. */
     uint64_t used_ms, bytes;
+    struct cost cost;
     uint32_t refused;
     const char *first_refused;
     struct buf writes;   /* The transaction's writes, for txn_rights_recheck(). */
@@ -91,6 +94,15 @@ static void roll_back(struct transaction *t)
     note_use(t);
 }
 
+static void note_cost(const struct cost *cost, enum outcome outcome, bool has_failed)
+{
+    if (cost->shape.text_len > 0)
+        shapes_note(&cost->shape, clock_ticks_to_ns(cost->ticks),
+                    outcome == CONFLICTED ? SHAPE_CONFLICT
+                    : has_failed          ? SHAPE_ERROR
+                                          : SHAPE_OK);
+}
+
 static void end(struct transaction *t)
 {
     struct transactions *all = all_of(t->worker);
@@ -107,6 +119,11 @@ static void end(struct transaction *t)
     roll_back(t);
     stat_bump(&all->open, UINT64_MAX);
     if (t->outcome != TIMED_OUT && !t->is_away) stat_bump(&all->ended[t->outcome], 1);
+    /* A share of a transaction across nodes ends without a commit of its own. */
+    if (!t->is_away && (!t->is_share || t->has_come_to_commit))
+        note_cost(&t->cost, t->outcome,
+                  t->outcome != COMMITTED &&
+                      (t->has_come_to_commit || t->refused > 0 || t->outcome == TIMED_OUT));
     buf_free(&t->conflict);
     mem_free(MEM_CONN, t, sizeof *t);
 }
@@ -170,7 +187,9 @@ static void start(struct transaction *t, const struct request *rq, struct step s
     t->rq = *rq;
     t->stepping = true;
     t->step_ok = false;
+    uint64_t began = clock_ticks();
     bool is_answered = dispatch_step(t->conn, rq, &t->step);
+    t->cost.ticks += clock_ticks() - began;
     t->stepping = false;
     note_use(t);
     if (t->conn == NULL || (is_answered && txn_is_commit(rq->spec)))
@@ -500,6 +519,8 @@ static enum admission txn_request(struct conn *c, struct request *rq)
     if (c->pends_count > 0) return conn_postpone(c, WAIT_ORDER);
     enum cmd_txn rule = rule_of(rq);
     note_use(t);
+    t->has_come_to_commit = txn_is_commit(rq->spec);
+    if (rule != IN_TXN_PLAIN) shape_add_command(&t->cost.shape, rq->spec, rq->argv, rq->argc);
     if (t->outcome == TIMED_OUT && (rule != IN_TXN_PLAIN || txn_is_commit(rq->spec))) {
         refuse(c, rq, TXN_IDLE_ERROR);
     } else if (txn_is_commit(rq->spec) && rq->argc > (uint32_t)-rq->spec->arity) {
@@ -596,6 +617,13 @@ void txn_note_reply(struct conn *c, const struct request *rq, struct bytes reply
     txn_refused(c, rq->spec);
 }
 
+static void keep_cost(const struct transaction *t)
+{
+    struct sender *s = named__sender(t->conn);
+    if (s->cost == NULL) s->cost = mem_alloc(MEM_CONN, sizeof *s->cost);
+    *s->cost = t->cost;
+}
+
 bool txn_hand_over(struct conn *c, struct draft *out, char error[static TXN_ERROR_BYTES])
 {
     struct transaction *t = txn_of(c);
@@ -604,19 +632,23 @@ bool txn_hand_over(struct conn *c, struct draft *out, char error[static TXN_ERRO
         *out = t->draft;
         t->draft = txn_empty_draft(t->worker, scope_bytes(&out->scope));
     }
+    if (!t->is_share) keep_cost(t);
     t->is_away = true;
     end(t);
     return may_commit;
 }
 
-void txn_count_outcome(struct worker *w, struct bytes reply)
+void txn_count_outcome(struct conn *c, struct bytes reply)
 {
-    bool is_conflict =
-        reply.len >= sizeof CONFLICT && memcmp(reply.data, CONFLICT, sizeof CONFLICT - 1) == 0;
-    stat_bump(&all_of(w)->ended[reply.data[0] != '-' ? COMMITTED
-                                : is_conflict        ? CONFLICTED
-                                                     : ABORTED],
-              1);
+    enum outcome outcome = reply.data[0] != '-'            ? COMMITTED
+                           : bytes_begins(reply, CONFLICT) ? CONFLICTED
+                                                           : ABORTED;
+    stat_bump(&all_of(c->worker)->ended[outcome], 1);
+    struct sender *s = named__sender(c);
+    if (s->cost == NULL) return;
+    note_cost(s->cost, outcome, outcome == ABORTED);
+    mem_free(MEM_CONN, s->cost, sizeof *s->cost);
+    s->cost = NULL;
 }
 
 static bool is_of_own_group(void *worker, const struct db_key *key)
@@ -685,6 +717,8 @@ void txn__begin(struct conn *c, bool read_committed)
                               .conflict.tag = MEM_CONN,
                               .read_committed = read_committed};
     t->draft.is_interactive = true;
+    t->is_share = conn_is_peer(c);
+    t->cost.shape = (struct shape){.scope = c->scope, .command = "txn"};
     c->module[CONN_MODULE(txn)] = t;
     c->flags |= CONN_TXN;
     note_use(t);

@@ -42,7 +42,7 @@ const char *txn_admit_call(const struct conn *c, const struct request *rq);
  * the transaction can no longer commit, it returns false with the reason in `error`. */
 MUST_CHECK bool txn_hand_over(struct conn *c, struct draft *out,
                               char error[static TXN_ERROR_BYTES]);
-void txn_count_outcome(struct worker *w, struct bytes reply);
+void txn_count_outcome(struct conn *c, struct bytes reply);
 struct draft txn_empty_draft(const struct worker *w, struct bytes scope);
 /* Checks the whole draft against its workspace's quota. Returns false after an error reply. */
 bool txn_fits_quota(const struct draft *d, struct reply *reply);
