@@ -31,7 +31,14 @@ uint64_t flow_copies(bool *copying_out)
     return 0;
 }
 
-/* Only a primary calls the next three functions. */
+/* Only a primary calls the next four functions. */
+uint64_t node_txid(struct worker *w)
+{
+    (void)w;
+    fail();
+    return 0;
+}
+
 void flow__want_output(struct flow_worker *fw)
 {
     (void)fw;
@@ -95,8 +102,34 @@ static void test_receipts_of_version_1(void **state)
     flow__receipts_free(0);
 }
 
+/* A reply that was dropped to make room must not look like a request that has never run. */
+static void test_a_missing_receipt_proves_something_only_until_replies_are_dropped(void **state)
+{
+    static struct receipts r;
+    struct bytes reply;
+    (void)state;
+    predecessor = (struct topo_member){.node.bytes = {1}, .incarnation = 1};
+    for (uint64_t serial = 1; serial <= 3; serial += 2) {
+        enter(&r.ledger, (struct ticket){CHANNEL, serial}, false);
+        keep_reply(&r, (struct ticket){CHANNEL, serial}, BYTES_LIT("+OK\r\n"));
+    }
+    inherited[0] = r;
+    assert_int_equal(receipts_find(predecessor, (struct ticket){CHANNEL, 2}, &reply),
+                     RECEIPT_OVERTAKEN);
+    begin_generation(&inherited[0], 0);
+    assert_int_equal(receipts_find(predecessor, (struct ticket){CHANNEL, 1}, &reply),
+                     RECEIPT_FOUND);
+    begin_generation(&inherited[0], 0);
+    for (uint64_t serial = 1; serial <= 3; serial++)
+        assert_int_equal(receipts_find(predecessor, (struct ticket){CHANNEL, serial}, &reply),
+                         RECEIPT_UNKNOWN);
+    flow__receipts_free(0);
+}
+
 int main(void)
 {
-    const struct CMUnitTest tests[] = {cmocka_unit_test(test_receipts_of_version_1)};
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(test_receipts_of_version_1),
+        cmocka_unit_test(test_a_missing_receipt_proves_something_only_until_replies_are_dropped)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
