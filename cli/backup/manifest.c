@@ -373,7 +373,9 @@ bool part_has_parted(const struct group_copy *p, const struct manifest *earlier)
 {
     struct ancestry a;
     struct bytes text = buf_bytes(&p->ancestry);
-    struct ancestry_mark seen = mark_of(earlier, fields_cut(&text, ' '), false);
+    /* A former replica that is alone cannot catch up, so what it had as a replica counts too. */
+    bool is_alone = p->node[0] == 0 && !p->from_replica;
+    struct ancestry_mark seen = mark_of(earlier, fields_cut(&text, ' '), is_alone);
     uint64_t copied_us;
     /* A node that has copied from another since then may have got back what it had lost. */
     if (!num_parse_u64(fields_cut(&text, ' '), &copied_us) || copied_us > seen.position)
