@@ -128,3 +128,18 @@ def test_every_connection_of_a_bound_client_is_bound(node, db):
     with_async_client(node, test)
     assert sorted(db.keys()) == [db.workspace.info(acme).prefix + key for key in "abcdef"]
     db.workspace.drop(acme)
+
+
+def test_a_commit_whose_reply_is_lost_reports_its_outcome(db, monkeypatch):
+    read = redis.connection.Connection.read_response
+
+    def lose(connection, *args, **options):
+        monkeypatch.undo()
+        read(connection, *args, **options)
+        connection.disconnect()
+        raise redis.ConnectionError("lost")
+
+    with db.txn.begin() as tx:
+        tx.incr("n")
+        monkeypatch.setattr(redis.connection.Connection, "read_response", lose)
+    assert db.get("n") == "1"

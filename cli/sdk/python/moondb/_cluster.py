@@ -116,7 +116,8 @@ def _name_of(args: Sequence[Any]) -> str:
 
 def sets_connection_state(args: Sequence[Any]) -> bool:
     """Tells whether later commands depend on running on the same connection as this one."""
-    return _name_of(args) in _STATEFUL
+    name = _name_of(args)
+    return name in _STATEFUL and not (name.startswith("txn") and "withid" in " ".join(map(_text, args)).lower())
 
 
 def parse_address(address: str) -> Address:

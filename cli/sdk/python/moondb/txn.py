@@ -1,7 +1,8 @@
 """client.txn
 
-A transaction lives on one connection. redis-py would reconnect and repeat a command, which would then run outside of the
-transaction, so these classes send commands themselves. In a cluster the transaction begins with its first command, on the node
+A transaction has an id, so that a COMMIT whose reply is lost can be sent again. It keeps to one connection all the same, because a
+server before 0.4 has no ids. There redis-py would reconnect and repeat a command outside of the transaction, so these classes send
+commands themselves. In a cluster the transaction begins with its first command, on the node
 that owns that command's key.
 """
 
@@ -45,6 +46,7 @@ class _Pin:
         self.router, self.slot = router, slot  # `slot` is that of a key which the transaction uses, if one is known.
         self._begin = ["TXN", "BEGIN", *(["READCOMMITTED"] if read_committed else [])]
         self._connection: Any = None
+        self._id: list[bytes] = []  # Empty at a server that has no ids.
         self._usable, self._settled = True, False
 
     def _refuse(self, *_: Any) -> NoReturn:
@@ -55,22 +57,31 @@ class _Pin:
         connection.register_connect_callback(self._refuse)
 
     def _disconnect(self, connection: Any) -> Any:
-        """Closes the connection, which aborts the transaction whatever state it is in."""
+        """Closes the connection. A transaction with an id then ends by its idle time, and any other at once."""
         return connection.disconnect(nowait=True) if is_async(self.router.pool) else connection.disconnect()
+
+    def _begin_on(self, connection: Any) -> Flow[None]:
+        try:
+            self._id = [(yield from ask(connection, *self._begin, "WITHID"))]
+        except redis.ResponseError as error:
+            if "syntax error" not in str(error):
+                raise
+            self._id = []
+            yield from ask(connection, *self._begin)
 
     def open(self) -> Flow[None]:
         if getattr(self.router.pool, "cache", None) is not None:
             raise redis.RedisError("a client-side cache would hide reads from the transaction: use a client without one")
         if not (yield from self.router.detect()):
             self._hold((yield from self.router.connect()))
-            yield from ask(self._connection, *self._begin)
+            yield from self._begin_on(self._connection)
 
     def _place(self, talk: Callable[[Any], Flow[Any]], args: tuple[Any, ...]) -> Flow[Any]:
         """Runs the first command. Nothing is committed yet, so it can try one node after another until one serves the key."""
 
         def begin_and_talk(connection: Any) -> Flow[tuple[Any, Any, Exception | None]]:
             try:
-                yield from ask(connection, *self._begin)
+                yield from self._begin_on(connection)
             except BaseException:
                 yield self._disconnect(connection)
                 raise
@@ -127,24 +138,46 @@ class _Pin:
 
     def execute(self, client: Any, args: tuple[Any, ...], options: dict[str, Any]) -> Flow[Any]:
         def talk(connection: Any) -> Flow[Any]:
-            yield connection.send_command(*args, check_health=False)
+            words = ("TXN", "DO", *self._id, *args[0].split(), *args[1:]) if self._id else args
+            yield connection.send_command(*words, check_health=False)
             return (yield client.parse_response(connection, args[0], **options))
 
         return self._request(talk, args)
+
+    def _commit_again(self, lost: Exception) -> Flow[None]:
+        """Asks for the outcome on another connection, and raises `lost` if nobody knows it."""
+        try:
+            yield from self.router.run(lambda connection: ask(connection, "TXN", "COMMIT", *self._id))
+        except redis.RedisError as error:
+            if str(error).startswith("TXNCONFLICT"):
+                raise TransactionConflict(str(error)) from error
+            raise lost from error
 
     def commit(self) -> Flow[None]:
         if self._connection is None and self._usable:
             return
         try:
-            yield from self._request(lambda connection: ask(connection, "TXN", "COMMIT"), (), commits=True)
+            yield from self._request(lambda connection: ask(connection, "TXN", "COMMIT", *self._id), (), commits=True)
         except TransactionConflict as conflict:
             self._settled = str(conflict).startswith("TXNCONFLICT")
             raise
-        self._settled = True
+        except LOST as lost:
+            if not self._id:
+                raise
+            yield from self._commit_again(lost)
+        else:
+            self._settled = True
 
     def end(self) -> Flow[None]:
-        self._usable = False
-        if (connection := self._connection) is not None:
+        is_open, self._usable = self._usable, False
+        if (connection := self._connection) is None:
+            return
+        try:
+            if is_open:
+                with suppress(redis.RedisError):
+                    yield from ask(connection, "TXN", "ABORT", *self._id)
+                    self._settled = True
+        finally:
             connection.deregister_connect_callback(self._refuse)
             if not self._settled:
                 yield self._disconnect(connection)

@@ -96,7 +96,9 @@ pub(crate) fn words(command: &Cmd) -> Vec<&[u8]> {
 /// Whether later commands depend on running on the same connection as this one.
 pub(crate) fn sets_connection_state(command: &Cmd) -> bool {
     let is = |word: &[u8], name: &str| word.eq_ignore_ascii_case(name.as_bytes());
-    match words(command)[..] {
+    let words = words(command);
+    match words[..] {
+        [name, ..] if (is(name, "txn") || is(name, "txn.begin")) && words.iter().any(|word| is(word, "withid")) => false,
         [name, verb, ..] if is(name, "txn") || is(name, "ws") => is(verb, "begin") || is(verb, "auth"),
         [name, ..] => ["auth", "multi", "txn.begin"].iter().any(|stateful| is(name, stateful)),
         [] => false,

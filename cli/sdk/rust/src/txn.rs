@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use redis::aio::ConnectionLike;
-use redis::{Cmd, ErrorKind, Pipeline, Value, cmd};
+use redis::{Arg, Cmd, ErrorKind, Pipeline, Value, cmd};
+use tokio::runtime::Handle;
 use tokio::sync::Mutex;
 
 use crate::client::{Route, transaction_ended};
@@ -31,6 +32,8 @@ pub(crate) struct Pin {
     /// The slot of a key that the transaction uses, if one is known.
     slot: Option<u16>,
     lease: Option<Lease>,
+    /// None at a server before 0.4, where the connection itself is inside the transaction.
+    id: Option<String>,
     ended: bool,
 }
 
@@ -38,10 +41,25 @@ pub(crate) struct Pin {
 pub(crate) type Pinned = Mutex<Pin>;
 
 impl Pin {
-    async fn begin_on(&self, node: Option<Address>) -> Result<Lease> {
+    async fn begin_on(&mut self, node: Option<Address>) -> Result<Lease> {
         let mut lease = self.router.reach(node, true, Use::Alone).await?;
-        cmd("TXN").arg("BEGIN").arg(self.read_committed.then_some("READCOMMITTED")).exec_async(&mut lease.connection).await?;
+        let mut begin = cmd("TXN");
+        begin.arg("BEGIN").arg(self.read_committed.then_some("READCOMMITTED"));
+        self.id = match begin.clone().arg("WITHID").query_async(&mut lease.connection).await {
+            Err(error) if error.to_string().contains("syntax error") => begin.exec_async(&mut lease.connection).await.map(|()| None)?,
+            id => Some(id?),
+        };
         Ok(lease)
+    }
+
+    fn inside(&self, command: &Cmd) -> Cmd {
+        let Some(id) = &self.id else { return command.clone() };
+        let mut outer = cmd("TXN");
+        outer.arg("DO").arg(id);
+        for arg in command.args_iter() {
+            outer.arg(if let Arg::Simple(word) = arg { word } else { b"0" });
+        }
+        outer
     }
 
     /// Runs the first command. Nothing is committed yet, so it can try one node after another until one serves the key.
@@ -52,9 +70,10 @@ impl Pin {
         let (mut patience, mut target) = (self.router.patience(), None);
         loop {
             self.router.refresh(None).await;
-            let error = match self.begin_on(target.take().or_else(|| self.router.owner(self.slot))).await {
+            let node = target.take().or_else(|| self.router.owner(self.slot));
+            let error = match self.begin_on(node).await {
                 Err(error) => error,
-                Ok(mut lease) => match lease.connection.req_packed_command(command).await {
+                Ok(mut lease) => match lease.connection.req_packed_command(&self.inside(command)).await {
                     Ok(Value::ServerError(error)) if did_not_run(Some(error.code())) => error.into(),
                     Ok(reply) => {
                         self.lease = Some(lease);
@@ -102,7 +121,7 @@ impl Pin {
     }
 
     pub(crate) async fn execute(&mut self, command: &Cmd) -> Result<Value> {
-        if self.lease.is_none() && !self.ended { self.place(command).await } else { self.request(command, false).await }
+        if self.lease.is_none() && !self.ended { self.place(command).await } else { self.request(&self.inside(command), false).await }
     }
 
     pub(crate) async fn execute_all(&mut self, pipeline: &Pipeline, offset: usize, count: usize) -> Result<Vec<Value>> {
@@ -112,8 +131,15 @@ impl Pin {
             }
             self.place(&cmd("PING")).await?;
         }
+        if pipeline.is_transaction() {
+            return Err((ErrorKind::Client, "a transaction is atomic already: send a plain pipeline").into());
+        }
+        let mut wrapped = Pipeline::new();
+        for command in pipeline.cmd_iter() {
+            wrapped.add_command(self.inside(command));
+        }
         let lease = self.lease.as_mut().ok_or_else(transaction_ended)?;
-        let outcome = lease.connection.req_packed_commands(pipeline, offset, count).await;
+        let outcome = lease.connection.req_packed_commands(&wrapped, offset, count).await;
         let refused = outcome.iter().flatten().find_map(cluster_refusal);
         self.check(outcome, refused, false).await
     }
@@ -123,11 +149,32 @@ impl Pin {
         if self.lease.is_none() && (was_open || verb == "ABORT") {
             return Ok(());
         }
-        let outcome = self.request(cmd("TXN").arg(verb), true).await.and_then(Value::extract_error).map(drop);
+        let mut command = cmd("TXN");
+        command.arg(verb).arg(&self.id);
+        let outcome = self.request(&command, true).await.and_then(Value::extract_error).map(drop);
         if let Some(lease) = self.lease.take().filter(|_| outcome.as_ref().err().is_none_or(is_conflict)) {
             self.router.give_back(lease);
         }
-        outcome
+        match outcome {
+            Err(lost) if lost.is_io_error() && self.id.is_some() => {
+                self.ask_again(&command).await.map_err(|error| if is_conflict(&error) { error } else { lost })
+            }
+            outcome => outcome,
+        }
+    }
+
+    /// Asks for the outcome on another connection.
+    async fn ask_again(&self, command: &Cmd) -> Result<()> {
+        command.exec_async(&mut self.router.reach(None, false, Use::Alone).await?.connection).await
+    }
+}
+
+impl Drop for Pin {
+    /// A transaction with an id outlives its connection. Without a runtime it ends by its idle time.
+    fn drop(&mut self) {
+        if let (Some(mut lease), Some(id), Ok(runtime)) = (self.lease.take(), self.id.take(), Handle::try_current()) {
+            runtime.spawn(async move { cmd("TXN").arg("ABORT").arg(id).exec_async(&mut lease.connection).await });
+        }
     }
 }
 
@@ -205,7 +252,7 @@ impl TxnCommands {
     async fn begin_at(&self, slot: Option<u16>) -> Result<Transaction> {
         self.client.check_outside_transaction()?;
         let mut pin =
-            Pin { router: self.client.router.clone(), read_committed: self.read_committed, slot, lease: None, ended: false };
+            Pin { router: self.client.router.clone(), read_committed: self.read_committed, slot, lease: None, id: None, ended: false };
         if !pin.router.clustered {
             pin.lease = Some(pin.begin_on(None).await?);
         }

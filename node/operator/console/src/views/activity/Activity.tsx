@@ -5,6 +5,7 @@ import { Card, Page, Segments } from "../../ui/basics";
 import { confirmCommand } from "../../ui/dialogs";
 import { NodeChoice, useChosenNode } from "../../ui/nodes";
 import { Clients } from "./Clients";
+import { Shapes } from "./Shapes";
 import { SlowLogTable } from "./SlowLog";
 
 export default function Activity() {
@@ -39,6 +40,7 @@ export default function Activity() {
       >
         <SlowLogTable query={slowLog} slowestFirst={order === "Slowest"} />
       </Card>
+      <Shapes />
       <Clients title="Clients" />
     </Page>
   );

@@ -3,6 +3,7 @@ import { formatCommand } from "../../lib/commandLine";
 import { duration, micros } from "../../lib/format";
 import type { Query } from "../../lib/hooks";
 import { bytes, list, num, type Reply, text } from "../../lib/reply";
+import { useTenants } from "../../lib/tenants";
 import { Loaded } from "../../ui/basics";
 import { Missing, nodeColumn } from "../../ui/nodes";
 import { Table } from "../../ui/Table";
@@ -20,6 +21,7 @@ interface Props {
 }
 
 export function SlowLogTable({ query, slowestFirst, limit }: Props) {
+  const { named } = useTenants();
   const rows = (query.data?.answers ?? [])
     .flatMap(({ node, value }) => list(value[0]).map((entry) => parseEntry(node, entry)))
     .sort((a, b) => (slowestFirst ? b.took - a.took : b.time - a.time));
@@ -33,7 +35,7 @@ export function SlowLogTable({ query, slowestFirst, limit }: Props) {
             height={350}
             empty="No command has been slow"
             columns={[
-              ["Command", (row) => row.command, "mono wide"],
+              ["Command", (row) => named(row.command), "mono wide"],
               ["Took", (row) => micros(row.took), "right"],
               ...nodeColumn<(typeof rows)[number]>(),
               ["Client", (row) => row.client, "right dim"],

@@ -5,6 +5,7 @@ import { display, fromRaw } from "../../lib/bytes";
 import { clip, compact, duration, size } from "../../lib/format";
 import { buildTree, keyHref, SCALED_MIN } from "../../lib/keys";
 import { go } from "../../lib/route";
+import { useTenants } from "../../lib/tenants";
 import { Icon } from "../../ui/basics";
 import { flatten, keyId, type Row } from "./rows";
 import { describeKeys, type KeyMeta, ttlTone, TypeBadge } from "./types";
@@ -118,6 +119,7 @@ const folderCount = (found: number, scale: number) =>
   scale === 1 ? compact(found) : found < SCALED_MIN ? `${found}+` : `≈ ${compact(found * scale)}`;
 
 function TreeRow({ row, index, scale, meta, state, onOpen, onCheck }: RowProps) {
+  const { named } = useTenants();
   return (
     <div
       id={`row-${index}`}
@@ -138,7 +140,7 @@ function TreeRow({ row, index, scale, meta, state, onOpen, onCheck }: RowProps) 
         }}
       />
       {row.folder ? <Icon path={row.folder.open ? "m4 6 4 4 4-4" : "m6 4 4 4-4 4"} /> : <TypeBadge type={meta?.type} />}
-      <span className="name mono">{clip(display(fromRaw(row.label))) || '""'}</span>
+      <span className="name mono">{clip(named(display(fromRaw(row.label)))) || '""'}</span>
       {!row.folder && meta && meta.ttl >= 0 && <small className={ttlTone(meta.ttl)}>{duration(meta.ttl / 1000)} ·</small>}
       <small>{row.folder ? folderCount(row.folder.count, scale) : meta && size(meta.size)}</small>
     </div>

@@ -8,6 +8,7 @@ import { useQuery, useSize } from "../../lib/hooks";
 import { buildTree, type Folder, keyHref, scan, SCALED_MIN } from "../../lib/keys";
 import { num } from "../../lib/reply";
 import { go } from "../../lib/route";
+import { useTenants } from "../../lib/tenants";
 import { color, COLORS } from "../../lib/theme";
 import { Card, Empty, LinkButton, Loaded, Spinner, Swatch } from "../../ui/basics";
 import { KeyLink, Table } from "../../ui/Table";
@@ -50,7 +51,13 @@ async function measure(limit: number, signal: AbortSignal, onProgress: (keys: nu
  * Returns the largest folders and keys in a folder, plus one part for the rest. In a sample, a folder's size is multiplied by `scale`. A
  * single key is not scaled; similar keys that were not sampled count towards the rest.
  */
-function partsOf(folder: Folder, sizes: Map<string, number>, scale: number, enter: (child: Folder) => void): Part[] {
+function partsOf(
+  folder: Folder,
+  sizes: Map<string, number>,
+  scale: number,
+  named: (text: string) => string,
+  enter: (child: Folder) => void,
+): Part[] {
   const scaled = (child: Folder) => (child.count < SCALED_MIN ? child : { size: child.size * scale, count: child.count * scale });
   const all = [
     ...Array.from(folder.folders.values(), (child) => ({ ...scaled(child), name: `${child.prefix}*`, open: () => enter(child) })),
@@ -58,7 +65,7 @@ function partsOf(folder: Folder, sizes: Map<string, number>, scale: number, ente
   ].sort((a, b) => b.size - a.size);
   const parts: Part[] = all
     .slice(0, PARTS_MAX)
-    .map((part, i) => ({ ...part, label: clip(display(fromRaw(part.name))) || '""', color: color(i % (COLORS - 1)) }));
+    .map((part, i) => ({ ...part, label: clip(named(display(fromRaw(part.name)))) || '""', color: color(i % (COLORS - 1)) }));
   const rest = (field: "size" | "count") => parts.reduce((left, part) => left - part[field], scaled(folder)[field]);
   return rest("count") >= 0.5
     ? [...parts, { label: "All others", size: rest("size"), count: rest("count"), color: color(COLORS - 1) }]
@@ -66,6 +73,7 @@ function partsOf(folder: Folder, sizes: Map<string, number>, scale: number, ente
 }
 
 export function Prefixes() {
+  const { named } = useTenants();
   const [limit, setLimit] = useState(FIRST_SAMPLE);
   const [progress, setProgress] = useState(0);
   const [path, setPath] = useState<Folder[]>([]);
@@ -73,8 +81,8 @@ export function Prefixes() {
   const { sizes, root, total = 0, scale = 1, largest = [] } = query.data ?? {};
   const folder = path.at(-1) ?? root;
   const parts = useMemo(
-    () => (folder && sizes ? partsOf(folder, sizes, scale, (child) => setPath([...path, child])) : []),
-    [folder, sizes, scale, path],
+    () => (folder && sizes ? partsOf(folder, sizes, scale, named, (child) => setPath([...path, child])) : []),
+    [named, folder, sizes, scale, path],
   );
   const whole = parts.reduce((sum, part) => sum + part.size, 0);
   const about = (part: Part) => (scale > 1 && part.count >= SCALED_MIN ? "≈ " : "");
@@ -100,7 +108,7 @@ export function Prefixes() {
           <Loaded query={query}>{() => (parts.length ? <Treemap parts={parts} /> : <Empty title="This database has no keys" />)}</Loaded>
         )}
       </Card>
-      <Card title="Prefixes" hint={folder?.prefix && `in ${clip(display(fromRaw(folder.prefix)), 40)}`} span={5}>
+      <Card title="Prefixes" hint={folder?.prefix && `in ${clip(named(display(fromRaw(folder.prefix))), 40)}`} span={5}>
         <Table
           rows={parts}
           height={340}

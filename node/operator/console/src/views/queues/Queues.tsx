@@ -5,6 +5,7 @@ import { clip, count, duration } from "../../lib/format";
 import { useQuery } from "../../lib/hooks";
 import { has, num, record, type Reply } from "../../lib/reply";
 import { go, href, useParam } from "../../lib/route";
+import { useTenants } from "../../lib/tenants";
 import { Card, Loaded, Page, QueryBar } from "../../ui/basics";
 import { confirmCommand, openDialog } from "../../ui/dialogs";
 import { type Column, Table } from "../../ui/Table";
@@ -18,7 +19,7 @@ const SHOWN_MAX = 200;
 const queueHref = (name: Bytes) => href("queues", { key: escapeBytes(name) });
 const counter = (title: string, field: string): Column<Row> => [title, ({ info }) => count(num(info[field])), "right"];
 const COLUMNS: Column<Row>[] = [
-  ["Queue", ({ name }) => <a href={queueHref(name)}>{clip(display(name)) || '""'}</a>, "mono wide"],
+  ["Queue", ({ name }) => <QueueLink name={name} />, "mono wide"],
   counter("Ready", "ready"),
   counter("Delayed", "delayed"),
   counter("Leased", "in-flight"),
@@ -35,6 +36,7 @@ async function describe(names: Bytes[]): Promise<Row[]> {
 }
 
 export default function Queues() {
+  const { named } = useTenants();
   const key = useParam("key");
   const [match, setMatch] = useState("");
   const [version, setVersion] = useState(0);
@@ -76,7 +78,7 @@ export default function Queues() {
       {selected !== undefined && (
         <>
           <div className="heading">
-            <h2 className="key-name">{clip(display(selected))}</h2>
+            <h2 className="key-name">{clip(named(display(selected)))}</h2>
             <div className="actions">
               <button onClick={() => drop(selected)}>Drop</button>
             </div>
@@ -86,4 +88,9 @@ export default function Queues() {
       )}
     </Page>
   );
+}
+
+function QueueLink({ name }: { name: Bytes }) {
+  const { named } = useTenants();
+  return <a href={queueHref(name)}>{clip(named(display(name))) || '""'}</a>;
 }
