@@ -100,6 +100,8 @@ class StormClient(threading.Thread):
         if not self.world.is_cluster and self.rng.random() < 0.05:
             db = self.rng.randint(0, 1)
             self.db = db if self.send([("SELECT", db)]) == [b"OK"] else self.db
+        if self.rng.random() < 0.01:
+            self.send([("DELMATCH", self.draw.key(self.rng.choice("shlz")))])
         self.send(self.some())
 
     def entry(self, key):

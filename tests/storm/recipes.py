@@ -5,6 +5,7 @@ LEFT_OUT = {
     "clusterscan": "it needs a cluster", "pfselftest": "it takes a second", "pfdebug": "it changes encodings only",
     "script|kill": "no script takes long", "function|kill": "no function takes long", "script|debug": "it is not available",
     "ws|auth": "a client is bound for its life", "ws|drop": "it would end the bound client", "mq|publish": "a client draws it in a TXN",
+    "delmatch": "a client draws it with a pattern that spares the ledger",
     "himport|discardall": "most HIMPORT SET would then fail", "ft.config": "it is a setting", "graph.config": "it is a setting",
     **{name: "it changes the connection" for name in ("subscribe", "psubscribe", "ssubscribe", "unsubscribe", "punsubscribe", "sunsubscribe")},
 }
