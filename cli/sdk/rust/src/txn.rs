@@ -46,7 +46,9 @@ impl Pin {
         let mut begin = cmd("TXN");
         begin.arg("BEGIN").arg(self.read_committed.then_some("READCOMMITTED"));
         self.id = match begin.clone().arg("WITHID").query_async(&mut lease.connection).await {
-            Err(error) if error.to_string().contains("syntax error") => begin.exec_async(&mut lease.connection).await.map(|()| None)?,
+            Err(error) if error.to_string().contains("syntax error") => {
+                begin.exec_async(&mut lease.connection).await.map(|()| None)?
+            }
             id => Some(id?),
         };
         Ok(lease)
@@ -121,7 +123,11 @@ impl Pin {
     }
 
     pub(crate) async fn execute(&mut self, command: &Cmd) -> Result<Value> {
-        if self.lease.is_none() && !self.ended { self.place(command).await } else { self.request(&self.inside(command), false).await }
+        if self.lease.is_none() && !self.ended {
+            self.place(command).await
+        } else {
+            self.request(&self.inside(command), false).await
+        }
     }
 
     pub(crate) async fn execute_all(&mut self, pipeline: &Pipeline, offset: usize, count: usize) -> Result<Vec<Value>> {
@@ -251,8 +257,14 @@ impl TxnCommands {
 
     async fn begin_at(&self, slot: Option<u16>) -> Result<Transaction> {
         self.client.check_outside_transaction()?;
-        let mut pin =
-            Pin { router: self.client.router.clone(), read_committed: self.read_committed, slot, lease: None, id: None, ended: false };
+        let mut pin = Pin {
+            router: self.client.router.clone(),
+            read_committed: self.read_committed,
+            slot,
+            lease: None,
+            id: None,
+            ended: false,
+        };
         if !pin.router.clustered {
             pin.lease = Some(pin.begin_on(None).await?);
         }
