@@ -14,6 +14,7 @@
 #include "shard/base/clock.h"
 #include "shard/base/num.h"
 #include "shard/base/rng.h"
+#include "shard/base/xxh3.h"
 #include "shard/resp/parse.h"
 
 #define RETRY_S 0.3
@@ -21,6 +22,7 @@
 #define NOTE_S 1.0
 #define FACTS_S 0.02
 #define ADVANCE_S 1.0
+#define STUCK_S 60.0
 #define DOUBTS_MAX 5u /* A place that is missed while slots move is found at the next try. */
 #define HELD_BYTES_MAX (512u << 20)
 #define NOTES_MAX 64u
@@ -40,6 +42,8 @@ struct standby {
     uint32_t doubts;
     char trouble[700], copy_cause[700];
     double retry_s, saved_s, advanced_s, noted_s, facts_s, reported_s, copy_s, copy_rest_s;
+    uint64_t awaited; /* A hash of the first held event at the end of the changes, or 0. */
+    double awaited_s;
     struct buf to_confirm; /* The cursor for the next CDC.SLOT ADVANCE. */
     bool is_unsaved;
 
@@ -79,6 +83,7 @@ static bool note_trouble(struct standby *s, const char *why)
         (void)cli_fail(CLI_FAILED, NULL, "import: %s; trying again", why);
     snprintf(s->trouble, sizeof s->trouble, "%s", why);
     s->retry_s = cli_now_s() + RETRY_S;
+    s->awaited = 0;
     return false;
 }
 
@@ -407,6 +412,17 @@ static bool become_whole(struct standby *s)
     return sink_is_ok(s->sink);
 }
 
+/* True if all groups have long been at the end of their changes, and a transaction still lacks a part. */
+static bool is_stuck(struct standby *s)
+{
+    const struct buf *held = &s->place.held;
+    uint64_t first =
+        held->len == 0 ? 0 : xxh3(bytes_view(held->data, event_size((const void *)held->data)));
+    if (first != s->awaited) s->awaited_s = cli_now_s();
+    s->awaited = first;
+    return first != 0 && cli_now_s() > s->awaited_s + STUCK_S;
+}
+
 static bool read_changes(struct standby *s, struct peer *source)
 {
     double asked_s = cli_now_s();
@@ -430,6 +446,7 @@ static bool read_changes(struct standby *s, struct peer *source)
     if (is_end && s->notes.len > 0)
         return copy_again(s, BYTES_LIT("a failover has undone writes that were copied"));
     if (!apply_held(s)) return false;
+    if (is_end && is_stuck(s)) return copy_again(s, BYTES_LIT("a transaction lacks a part"));
     if (is_end && s->place.held.len == 0) s->im->equal_s = asked_s;
     if (s->stage == CATCHES_UP && !has_half_of_file(s)) return become_whole(s);
     return !s->is_unsaved || cli_now_s() < s->saved_s + 1 || commit(s, &(struct buf){.len = 0});
