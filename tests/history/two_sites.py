@@ -138,12 +138,17 @@ class TwoSites(Storm):
             assert counts == self.counts(self.first[0]) and all(count >= least for count, least in zip(counts, self.acknowledged))
         assert not [node for node in self.second if "copied again" in node.log()], "the standby has not resumed"
 
+    def restore(self, target, moment):
+        """Returns False until the archive has got that far. The job may still be waiting for a node that was cut off."""
+        said = ctl("restore", self.folder, "--at", moment, "--replace", "--no-size-check", "--yes", "-p", target.port)
+        return "the newest moment is" not in said[2] and said
+
     def check_backups(self):
         until(lambda: runs(self.first, "backup"), RECOVERY_SECONDS, pause=0.5)
         let_pass(2.5, "the archive gets the last moments")
         with start_moon() as target:
             for moment, least, most in random.sample(self.moments, 2):
-                code, _, err = ctl("restore", self.folder, "--at", moment, "--replace", "--no-size-check", "--yes", "-p", target.port)
+                code, _, err = until(lambda moment=moment: self.restore(target, moment), RECOVERY_SECONDS, pause=1)
                 if code != 0:
                     assert any(info(node)["backup_archive_gap_age_seconds"] != "-1" for node in self.first), f"{moment}: {err}"
                     print(f"refused with a listed gap: {moment}: {err}")
