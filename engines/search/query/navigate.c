@@ -4,8 +4,10 @@
  *
  * FT.NAVIGATE ranks the documents: a KNN hit scores its distance, a linked document scores its hops
  * times a penalty, and the k lowest are returned. FT.SEARCH … EXPAND GRAPH appends the linked
- * documents to its page, and FT.EXPAND returns only them. */
+ * documents to its page, and FT.EXPAND returns only them. A linked document must pass the options
+ * FILTER, GEOFILTER and INKEYS, which costs one more search per hop. */
 #include <math.h>
+#include <stdlib.h>
 
 #include "engines/search/query/links.h"
 #include "engines/search/query/similar.h"
@@ -89,6 +91,101 @@ static void add_linked(struct navigation *n, struct bytes key)
     hits_add(&n->reply->hits, &one);
 }
 
+/* ---- Applying the filters to the frontier */
+
+static engine_join join_hop, join_present;
+
+static void look_up_frontier(struct call *c, struct navigation *n)
+{
+    if (n->field.len > 0)
+        lookup_ask(c, n->reply, FIELD_TAG, n->field, n->frontier, join_hop, n);
+    else
+        lookup_ask_present(c, n->reply, n->frontier, join_present, n);
+}
+
+static int by_bytes(const void *a, const void *b)
+{
+    return bytes_compare(key_of(a), key_of(b));
+}
+
+static void keep_passing(struct call *c, void *arg, const struct asking *found)
+{
+    struct navigation *n = arg;
+    if (found == NULL) {
+        end(c, n, false);
+        return;
+    }
+    uint32_t count = found->hits.count;
+    struct args all = n->frontier;
+    struct bytes *passing = arena_alloc(&n->reply->arena, count * sizeof *passing + 1),
+                 *kept = new_frontier(n);
+    for (uint32_t i = 0; i < count; i++)
+        passing[i] = found->hits.v[i].key;
+    qsort(passing, count, sizeof *passing, by_bytes);
+    for (uint32_t i = 0; i < all.count; i++) {
+        if (bsearch(&all.v[i], passing, count, sizeof *passing, by_bytes) == NULL) continue;
+        if (n->hops_of != NULL) n->hops_of[n->frontier.count] = n->hops_of[i];
+        kept[n->frontier.count++] = all.v[i];
+    }
+    look_up_frontier(c, n);
+}
+
+/* Copies the reply's filters, and the options that they depend on. Returns the number of words. */
+static uint32_t copy_filters(struct asking *reply, struct bytes *to)
+{
+    static const char *const words[] = {"FILTER",   "GEOFILTER", "INKEYS",      "PARAMS", "DIALECT",
+                                        "LANGUAGE", "VERBATIM",  "NOSTOPWORDS", "TIMEOUT"};
+    struct args a = {.v = reply->argv, .count = reply->argc, .at = 3};
+    struct find seen = {.count = 0};
+    struct buf why = {.tag = MEM_EXEC};
+    uint32_t count = 0;
+    while (args_left(&a)) {
+        struct args option = a;
+        uint32_t from = a.at;
+        bool is_read = find_read_option(&seen, &a, &reply->arena, &why);
+        assert(is_read); /* The same arguments were parsed before. */
+        if (!args_any_word(&option, words, COUNT_OF(words))) continue;
+        while (from < a.at)
+            to[count++] = a.v[from++];
+    }
+    return count;
+}
+
+/* Searches among the keys of the frontier, and looks up those that the filters let through. */
+static void filter_frontier(struct call *c, struct navigation *n)
+{
+    struct asking *reply = n->reply;
+    if (n->frontier.count == 0 || (reply->find.queries_count == 0 && reply->find.filters == NULL)) {
+        look_up_frontier(c, n);
+        return;
+    }
+    char digits[NUM_I64_TEXT_MAX];
+    struct bytes count = bytes_view(digits, num_format_u64(digits, n->frontier.count));
+    const struct bytes head[] = {reply->argv[0],
+                                 reply->argv[1],
+                                 BYTES_LIT("*"),
+                                 BYTES_LIT("NOCONTENT"),
+                                 BYTES_LIT("LIMIT"),
+                                 BYTES_LIT("0"),
+                                 count,
+                                 BYTES_LIT("INKEYS"),
+                                 count};
+    uint32_t argc = COUNT_OF(head) + n->frontier.count;
+    struct bytes *argv = arena_alloc(&reply->arena, (argc + reply->argc) * sizeof *argv);
+    memcpy(argv, head, sizeof head);
+    memcpy(argv + COUNT_OF(head), n->frontier.v, n->frontier.count * sizeof *argv);
+    struct asking *a = asking_new(c, argv, argc + copy_filters(reply, argv + argc));
+    if (a == NULL) {
+        end(c, n, false);
+        return;
+    }
+    a->then = keep_passing;
+    a->arg = n;
+    asking_begin(c, a);
+}
+
+/* ---- Following the links of a TAG field */
+
 static void join_hop(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
 {
     struct navigation *n = arg;
@@ -109,7 +206,7 @@ static void join_hop(struct call *c, void *arg, const struct bytes *parts, uint3
         while (n->frontier.count < LINKS_MAX && tags_split(&links[i], field.separator, &key))
             reach(n, next, key);
     if (n->frontier.count > 0)
-        lookup_ask(c, n->reply, FIELD_TAG, n->field, n->frontier, join_hop, n);
+        filter_frontier(c, n);
     else
         end(c, n, true);
 }
@@ -157,7 +254,7 @@ static void join_graphs(struct call *c, void *arg, const struct bytes *parts, ui
             any_graph |= reach_part(n, keys, part[i], hop) > 0;
     /* "All graphs" may be none, but a graph that is named must exist. */
     if (any_graph || (ok && n->graph.data == NULL)) {
-        lookup_ask_present(c, n->reply, n->frontier, join_present, n);
+        filter_frontier(c, n);
         return;
     }
     if (ok) reply_error(c->reply, "ERR graph not found: GRAPH.LIST names the graphs");
@@ -203,7 +300,7 @@ static void start_from(struct call *c, void *arg, const struct asking *found)
     n->reply->total = found->total;
     n->reply->order = found->order;
     if (n->field.len > 0)
-        lookup_ask(c, n->reply, FIELD_TAG, n->field, n->frontier, join_hop, n);
+        look_up_frontier(c, n);
     else
         ask_graphs(c, n);
 }

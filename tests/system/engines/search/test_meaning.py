@@ -70,6 +70,24 @@ def test_a_parameter_may_be_escaped(c):
         assert found(c, query, "PARAMS", 2, "p", value) == [key], (query, value)
 
 
+@pytest.mark.parametrize("mode", [None, "SPREAD"])
+def test_filter_restricts_linked_documents(node, c, mode):
+    c = Workspace(node, mode).client() if mode else c
+    c.call("FT.CREATE", "i", "SCHEMA", "t", "TEXT", "owner", "TAG", "n", "NUMERIC", "links", "TAG", "v", "VECTOR", "FLAT", 6, "TYPE", "FLOAT32", "DIM", 2, "DISTANCE_METRIC", "L2")
+    c.pipeline([("HSET", "a", "t", "start", "owner", "ann", "n", 1, "links", "b,c", "v", VECTOR), ("HSET", "b", "owner", "bob", "n", 2, "links", "e"),
+                ("HSET", "c", "owner", "ann", "n", 1, "links", "d"), ("HSET", "d", "owner", "ann", "n", 1), ("HSET", "e", "owner", "bob", "n", 2)])
+    c.call("GRAPH.QUERY", "g", "CREATE (a {_key: 'a'})-[:R]->({_key: 'b'})-[:R]->({_key: 'e'}), (a)-[:R]->({_key: 'c'})-[:R]->({_key: 'd'})")
+    knn, params = "*=>[KNN 10 @v $q]", ("PARAMS", 4, "q", VECTOR, "who", "ann")
+    for words, keys in [(("FT.NAVIGATE", "i", knn, "LINKS", "links", "HOPS", 2), "acd"), (("FT.NAVIGATE", "i", knn, "GRAPH", "g", "HOPS", 2), "acd"),
+                        (("FT.SEARCH", "i", "start", "LENIENT", "EXPAND", "GRAPH", "g", 2), "acd"), (("FT.EXPAND", "i", "a", "DEPTH", 2, "GRAPH", "g"), "cd")]:
+        assert c.call(*words, "NOCONTENT", *params)[0] == len(keys) + 2
+        for narrowing in [("FILTER", "@owner:{$who}"), ("FILTER", "n", 0, 1), ("INKEYS", 3, *"acd")]:
+            assert c.call(*words, "NOCONTENT", *narrowing, *params) == [len(keys), *map(str.encode, keys)], (words, narrowing)
+    assert c.call("FT.EXPAND", "i", "a", "DEPTH", 2, "GRAPH", "g", "FILTER", "@owner:{bob}", "RETURN", 0)[1:] == [b"b", b"e"]
+    assert [pairs_of(row)["__graph_hops"] for row in c.call("FT.EXPAND", "i", "a", "DEPTH", 2, "GRAPH", "g", "FILTER", "@owner:{ann}")[2::2]] == [b"1", b"2"]
+    assert c.call("FT.NAVIGATE", "i", knn, "LINKS", "links", "NOCONTENT", "INKEYS", 1, "a", *params) == [1, b"a"]
+
+
 def test_filter_restricts_every_ranking_except_in_the_form_of_redis(c):
     c.call("FT.CREATE", "i", "SCHEMA", "t", "TEXT", "owner", "TAG", "kind", "TAG", "s", "SPARSE",
            "v", "VECTOR", "FLAT", 6, "TYPE", "FLOAT32", "DIM", 2, "DISTANCE_METRIC", "L2")
