@@ -1,5 +1,5 @@
 /* TTLs of hash fields and set members: the HEXPIRE, HTTL and HPERSIST families, their twins for sets,
- * and HGETEX, HSETEX and HGETDEL. Here both kinds of element are called fields. The exec layer drops
+ * and HGETEX, HSETEX, SADDEX and HGETDEL. Here both kinds of element are called fields. The exec layer drops
  * expired ones when the value is accessed, or in the background (exec/upkeep.c), so a command sees none.
  * The WAL gets HPEXPIREAT or SPEXPIREAT, in milliseconds, for the fields whose TTL was set. */
 #include "shard/cmd/cmd.h"
@@ -25,11 +25,13 @@ enum flag {
     TO_KEEP = 1 << 9,
     ALL_NEW = 1 << 10,
     ALL_OLD = 1 << 11,
+    NEW_MEMBERS = 1 << 12,
+    OLD_MEMBERS = 1 << 13,
 };
 #define ANY_IF (IF_NX | IF_XX | IF_GT | IF_LT)
 #define ANY_TIME (TO_EX | TO_PX | TO_EXAT | TO_PXAT)
 #define ANY_TO (ANY_TIME | TO_PERSIST | TO_KEEP)
-#define ANY_ALL (ALL_NEW | ALL_OLD)
+#define ANY_ALL (ALL_NEW | ALL_OLD | NEW_MEMBERS | OLD_MEMBERS)
 
 struct fields {
     /* `first` is the first field's index in argv. If `step` is 2, a value follows each field. */
@@ -65,9 +67,10 @@ static const struct {
     const char *name;
     uint32_t flag;
 } words[] = {
-    {"NX", IF_NX},        {"XX", IF_XX},    {"GT", IF_GT},           {"LT", IF_LT},
-    {"EX", TO_EX},        {"PX", TO_PX},    {"EXAT", TO_EXAT},       {"PXAT", TO_PXAT},
-    {"KEEPTTL", TO_KEEP}, {"FNX", ALL_NEW}, {"PERSIST", TO_PERSIST}, {"FXX", ALL_OLD},
+    {"NX", IF_NX},        {"XX", IF_XX},        {"GT", IF_GT},           {"LT", IF_LT},
+    {"EX", TO_EX},        {"PX", TO_PX},        {"EXAT", TO_EXAT},       {"PXAT", TO_PXAT},
+    {"KEEPTTL", TO_KEEP}, {"FNX", ALL_NEW},     {"PERSIST", TO_PERSIST}, {"FXX", ALL_OLD},
+    {"MNX", NEW_MEMBERS}, {"MXX", OLD_MEMBERS},
 };
 
 static uint32_t flag_of(struct bytes word, uint32_t among)
@@ -94,6 +97,8 @@ static bool parse_flag(struct exec *x, const struct form *form, uint32_t *i, uin
     uint32_t kind = flag & ANY_IF ? ANY_IF : flag & ANY_TO ? ANY_TO : ANY_ALL;
     if ((f->flags & kind) && !(kind == ANY_IF && f->flags == flag))
         return exec_refuse(x, kind == ANY_IF ? "ERR Multiple condition flags specified"
+                              : flag & (NEW_MEMBERS | OLD_MEMBERS)
+                                  ? "ERR Only one of MXX or MNX arguments can be specified"
                               : kind == ANY_ALL
                                   ? "ERR Only one of FXX or FNX arguments can be specified"
                                   : form->both);
@@ -187,12 +192,12 @@ static void note(struct done *d, struct bytes word)
     d->args[HEAD_WORDS + d->count++] = word;
 }
 
-/* Logs "key [word] FIELDS n field …". For HDEL, SREM and HSET, only the key precedes the fields. */
+/* Logs "key [word] FIELDS n field …". For HDEL, SREM, HSET and SADD, only the key precedes the fields. */
 static void log_done(struct done *d, enum opcode op, struct bytes word)
 {
     struct bytes *first = d->args + HEAD_WORDS;
     char many[NUM_I64_TEXT_MAX];
-    if (op != kind_of(d->x)->remove_op && op != OP_HSET) {
+    if (op != kind_of(d->x)->remove_op && op != OP_HSET && op != OP_SADD) {
         uint32_t fields = op == OP_HSETEX ? d->count / 2 : d->count;
         *--first = bytes_view(many, num_format_u64(many, fields));
         *--first = bytes_of(kind_of(d->x)->list_word);
@@ -505,16 +510,17 @@ static void run_hgetex(struct exec *x)
         finish_times(&d, f.time_ms, past);
 }
 
-/* ---- HSETEX */
+/* ---- HSETEX and SADDEX */
 
-/* Checks the conditions. NX and XX concern the key, and FNX and FXX concern all fields. */
+/* Checks the conditions. NX and XX concern the key, and the others concern all fields. */
 static bool all_hold(const struct done *d, const struct fields *f)
 {
     if (d->c.e.record == NULL ? f->flags & IF_XX : f->flags & IF_NX) return false;
     if (!(f->flags & ANY_ALL)) return true;
     for (uint32_t i = 0; i < f->count; i++) {
-        bool there = d->c.e.record != NULL && hash_has(d->c.e.record, field_at(d->x, f, i));
-        if (there != ((f->flags & ALL_OLD) != 0)) return false;
+        bool there =
+            d->c.e.record != NULL && timed_get(d->c.e.record, field_at(d->x, f, i)) != NO_FIELD;
+        if (there != ((f->flags & (ALL_OLD | OLD_MEMBERS)) != 0)) return false;
     }
     return true;
 }
@@ -556,18 +562,20 @@ static void log_stored(struct done *d, const struct fields *f)
     exec_log_group_end(d->x);
 }
 
-/* Handles an HSETEX whose expiry time has already passed: the fields that exist are deleted. As in
- * Redis, subscribers are notified that all fields were set and then deleted. */
+/* Handles an expiry time that has already passed: the fields that exist are deleted. As in Redis,
+ * the subscribers of a hash are notified that all fields were set and then deleted. */
 static void drop_fields(struct done *d, const struct fields *f)
 {
-    exec_name_fields(d->x, d->x->argv + f->first, f->count, 2);
-    exec_notify(d->x, &d->c.key, NOTIFY_HASH, "hset");
+    const struct timed_kind *kind = kind_of(d->x);
+    bool is_hash = timed_type_of(d->x->spec) == VALUE_HASH;
+    exec_name_fields(d->x, d->x->argv + f->first, f->count, f->step);
+    if (is_hash) exec_notify(d->x, &d->c.key, NOTIFY_HASH, "hset");
     for (uint32_t i = 0; d->c.e.record != NULL && i < f->count; i++) {
         struct bytes field = field_at(d->x, f, i);
-        if (hash_delete(&d->c.e.record, field)) note(d, field);
+        if (timed_delete(&d->c.e.record, field)) note(d, field);
     }
-    if (d->count == 0) exec_notify(d->x, &d->c.key, NOTIFY_HASH, "hdel");
-    finish(d, OP_HDEL, no_word, "hdel");
+    if (is_hash && d->count == 0) exec_notify(d->x, &d->c.key, NOTIFY_HASH, "hdel");
+    finish(d, kind->remove_op, no_word, kind->remove_event);
     reply_i64(d->x->reply, 1);
 }
 
@@ -590,25 +598,81 @@ static void store(struct done *d, const struct fields *f)
         exec_reply_nomem(x);
 }
 
-static void run_hsetex(struct exec *x)
+/* Adds a member and gives it its TTL. Returns false, with nothing changed, if memory runs out. */
+static bool add_member(struct record **r, struct bytes member, const struct fields *f)
 {
-    static const struct form form = {
-        .first = 2,
-        .step = 2,
-        .words = ANY_TIME | TO_KEEP | ANY_ALL | IF_NX | IF_XX,
-        .bad_count = "ERR invalid number of fields",
-        .too_few = "ERR wrong number of arguments",
-        .both = "ERR Only one of EX, PX, EXAT, PXAT or KEEPTTL arguments can be specified"};
+    int added = set_add(r, member);
+    if (added < 0) return false;
+    if ((f->flags & TO_KEEP) || set_time(*r, member) == f->time_ms) return true;
+    if (set_try_set_time(r, member, f->time_ms)) return true;
+    if (added > 0) (void)set_remove(r, member);
+    return false;
+}
+
+/* Logs the members as SADD, and then their TTL or its removal. */
+static void store_members(struct done *d, const struct fields *f)
+{
+    struct exec *x = d->x;
+    struct record **r = &d->c.e.record;
+    char when[NUM_I64_TEXT_MAX];
+    bool persists = !(f->flags & ANY_TO) && *r != NULL && timed_count(*r) > 0;
+    if (*r == NULL) *r = set_try_new(d->c.key.name, field_at(x, f, 0), f->count, -1);
+    while (*r != NULL && d->count < f->count && add_member(r, field_at(x, f, d->count), f))
+        note(d, field_at(x, f, d->count));
+    if (d->count == 0) {
+        exec_abandon(x, &d->c);
+        return;
+    }
+    if (!exec_commit(x, &d->c, NOTIFY_SET, "sadd")) return;
+    if (f->time_ms != -1) exec_notify(x, &d->c.key, NOTIFY_SET, "sexpire");
+    exec_log_group_begin(x);
+    log_done(d, OP_SADD, no_word);
+    if (persists) log_done(d, OP_SPERSIST, no_word);
+    if (f->time_ms != -1)
+        log_done(d, OP_SPEXPIREAT, bytes_view(when, num_format_i64(when, f->time_ms)));
+    exec_log_group_end(x);
+    if (d->count == f->count)
+        reply_i64(x->reply, 1);
+    else
+        exec_reply_nomem(x);
+}
+
+static void set_with_time(struct exec *x, const struct form *form,
+                          void (*store_all)(struct done *d, const struct fields *f))
+{
     struct fields f = {.time_ms = -1};
     struct done d = {.x = x};
-    if (!exec_open_fields(x, &d.c) || !parse(x, &form, &f) || !afford_time(&d, &f)) return;
+    if (!exec_open_fields(x, &d.c) || !parse(x, form, &f) || !afford_time(&d, &f)) return;
     begin(&d, &f);
     if (!all_hold(&d, &f))
         reply_i64(x->reply, 0);
     else if (f.time_ms != -1 && is_past(x, f.time_ms))
         drop_fields(&d, &f);
     else
-        store(&d, &f);
+        store_all(&d, &f);
+}
+
+#define ONE_TIME "ERR Only one of EX, PX, EXAT, PXAT or KEEPTTL arguments can be specified"
+
+static void run_saddex(struct exec *x)
+{
+    static const struct form form = {.first = 2,
+                                     .step = 1,
+                                     .words = ANY_TIME | TO_KEEP | NEW_MEMBERS | OLD_MEMBERS,
+                                     .both = ONE_TIME};
+    if (exec_may_log_new(x)) set_with_time(x, &form, store_members);
+}
+
+static void run_hsetex(struct exec *x)
+{
+    static const struct form form = {.first = 2,
+                                     .step = 2,
+                                     .words =
+                                         ANY_TIME | TO_KEEP | ALL_NEW | ALL_OLD | IF_NX | IF_XX,
+                                     .bad_count = "ERR invalid number of fields",
+                                     .too_few = "ERR wrong number of arguments",
+                                     .both = ONE_TIME};
+    set_with_time(x, &form, store);
 }
 
 /* ---- Command specs. */
@@ -663,6 +727,8 @@ static const struct cmd_spec rows[] = {
      .syntax = "key [NX | XX] [FNX | FXX] [" TIMES " | KEEPTTL] FIELDS numfields field value [field value ...]"},
     {.name = "HTTL", .run = run_ttl, REPORTS, .preset = PRESET_DATA, .summary = "Returns the seconds until fields of a hash expire.", .syntax = "key " FIELDS,
      .tips = "nondeterministic_output"},
+    {.name = "SADDEX", .run = run_saddex, .arity = -5, .flags = CMD_WRITE | CMD_DENYOOM | CMD_FAST, OF_SET, .key_flags = KEY_RW | KEY_UPDATE,
+     .summary = "Adds members to a set and sets their expiration.", .syntax = "key [MNX | MXX] [" TIMES " | KEEPTTL] " MEMBERS},
     {.name = "SEXPIRE", .run = run_expire, SET_EXPIRES, .summary = "Sets the TTL of set members in seconds.", .syntax = "key seconds [NX | XX | GT | LT] " MEMBERS},
     {.name = "SEXPIREAT", .run = run_expireat, SET_EXPIRES, .summary = "Makes members of a set expire at a Unix time in seconds.",
      .syntax = "key unix-time-seconds [NX | XX | GT | LT] " MEMBERS},

@@ -10,6 +10,7 @@
 #include "shard/exec/meter.h"
 #include "shard/exec/reply_room.h"
 
+#define ERR_MEMBERS "ERR expected MEMBERS, a number above 0, and that many members"
 #define RECORD_MEMBERS 128u
 #define MEMBER_BYTES (NUM_DOUBLE_TEXT_MAX + 32u) /* What a member takes besides its name. */
 
@@ -55,15 +56,26 @@ static bool parse_zmove(struct exec *x, struct move *m)
     return zset_parse_scores(x, 4, 5, &m->scores) && parse_count(x, 6, m);
 }
 
+/* NX or XX may stand before the list or after it. */
 static bool parse_names(struct exec *x, struct move *m)
 {
     m->which = NAMED;
-    m->only = bytes_is(x->argv[3], "NX") ? ZSET_NX : bytes_is(x->argv[3], "XX") ? ZSET_XX : 0;
-    m->names_at = m->only != 0 ? 6 : 5;
-    return (bytes_is(x->argv[m->names_at - 2], "MEMBERS") &&
-            num_parse_u64(x->argv[m->names_at - 1], &m->count) && m->count > 0 &&
-            m->count == x->argc - m->names_at) ||
-           exec_refuse(x, "ERR expected MEMBERS, a number above 0, and that many members");
+    for (uint32_t at = 3; at < x->argc; at++) {
+        if (bytes_is(x->argv[at], "NX") || bytes_is(x->argv[at], "XX")) {
+            m->only |= bytes_is(x->argv[at], "NX") ? ZSET_NX : ZSET_XX;
+            continue;
+        }
+        if (!bytes_is(x->argv[at], "MEMBERS") || m->count > 0 || at + 1 == x->argc)
+            return exec_refuse(x, ERR_SYNTAX);
+        m->names_at = at + 2;
+        if (!num_parse_u64(x->argv[at + 1], &m->count) || m->count == 0 ||
+            m->count > x->argc - m->names_at)
+            return exec_refuse(x, ERR_MEMBERS);
+        at += 1 + (uint32_t)m->count;
+    }
+    if (m->only == (ZSET_NX | ZSET_XX))
+        return exec_refuse(x, "ERR XX and NX options at the same time are not compatible");
+    return m->count > 0 || exec_refuse(x, ERR_MEMBERS);
 }
 
 /* ---- Choosing the members */
@@ -173,9 +185,9 @@ static void move_chosen(struct exec *x, struct move *m)
     log_members(x, &source, OP_ZREM, m);
     log_members(x, &target, OP_ZADD, m);
     exec_log_group_end(x);
-    zset_reply_head(x->reply, m->count, true);
+    reply_array(x->reply, (int64_t)m->count);
     for (const struct member *e = m->members; e < m->members + m->count; e++) {
-        zset_reply_member(x->reply, e->name, e->score, true);
+        zset_reply_pair(x->reply, e->name, e->score);
         zset_remove(&source.e.record, e->name);
     }
     (void)exec_commit(x, &source, NOTIFY_ZSET, "zrem"); /* The key exists, so this cannot fail. */

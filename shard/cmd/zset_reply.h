@@ -19,4 +19,12 @@ static inline void zset_reply_member(struct reply *r, struct bytes member, doubl
     if (with_scores) reply_double(r, score);
 }
 
+/* Writes a pair in both protocols, as the ZMOVE family does. */
+static inline void zset_reply_pair(struct reply *r, struct bytes member, double score)
+{
+    reply_array(r, 2);
+    reply_bulk(r, member);
+    reply_double(r, score);
+}
+
 #endif

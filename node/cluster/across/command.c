@@ -562,18 +562,27 @@ static void run_rename(struct command *c)
 static void add_moved(struct command *c, const struct resp_value *moved)
 {
     struct attempt *a = c->attempt;
-    struct bytes *argv = arena_alloc(&a->arena, (2 + moved->count) * sizeof *argv);
+    struct bytes *argv = arena_alloc(&a->arena, (2 + 2 * (size_t)moved->count) * sizeof *argv);
+    uint32_t argc = 2;
     argv[0] = BYTES_LIT("ZADD");
     argv[1] = key_of(c, 1);
-    zset_reply_head(&c->reply, moved->count / 2, true);
-    for (uint32_t i = 0; i + 1 < moved->count; i += 2) {
-        double score = 0;
-        if (!num_parse_double(argv[2 + i] = moved->items[i + 1].text, &score))
+    reply_array(&c->reply, moved->count);
+    for (const struct resp_value *pair = moved->items; pair < moved->items + moved->count; pair++) {
+        double score;
+        if (pair->count != 2 || !num_parse_double(pair->items[1].text, &score)) {
             steps__fail(a, FAILED_FINAL, &MALFORMED_ERROR[1]);
-        zset_reply_member(&c->reply, argv[3 + i] = moved->items[i].text, score, true);
+            return;
+        }
+        argv[argc++] = pair->items[1].text;
+        argv[argc++] = pair->items[0].text;
+        zset_reply_pair(&c->reply, pair->items[0].text, score);
     }
-    command__must_succeed(
-        a, command__queue(a, c->rq, 0, command__scratch(a), 1, argv, 2 + moved->count));
+    command__must_succeed(a, command__queue(a, c->rq, 0, command__scratch(a), 1, argv, argc));
+}
+
+static bool is_nx_or_xx(struct bytes word)
+{
+    return bytes_is(word, "nx") || bytes_is(word, "xx");
 }
 
 /* The source's group moves the members to an empty guest, so that neither sorted set travels whole.
@@ -586,7 +595,7 @@ static void run_zset_move(struct command *c)
     uint16_t slot = slot_of_key(key_of(c, 0));
     const struct buf *length = COMMAND_QUEUE(a, rq, 0, BYTES_LIT("ZCARD"), target);
     if (!steps__flush(a)) return;
-    if (reply_is(length, "-") || bytes_is(rq->argv[3], "nx") || bytes_is(rq->argv[3], "xx")) {
+    if (reply_is(length, "-") || is_nx_or_xx(rq->argv[3]) || is_nx_or_xx(rq->argv[rq->argc - 1])) {
         run_with_guests(c);
         return;
     }

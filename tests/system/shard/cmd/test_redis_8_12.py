@@ -46,7 +46,18 @@ def test_the_replies_for_each_member(c):
     assert sorted(c.call("SMEMBERS", "s")) == [b"1", b"a", b"c"]
 
 
-@pytest.mark.parametrize("words", [("SEXPIRE", "s", 9, "FIELDS", 1, "a"), ("SEXPIRE", "s", 9, "MEMBERS", 2, "a"), ("SEXPIRE", "s", 9, "MEMBERS", 0, "a"),
+def test_saddex_gives_all_its_members_the_same_ttl(c):
+    for words, reply, times in [(("MXX", *members("a")), 0, [-2, -2, -2]), (("PXAT", LATER, *members("a", "b")), 1, [LATER, LATER, -2]),
+                                (("MNX", "EX", 9, *members("b", "c")), 0, [LATER, LATER, -2]), (("KEEPTTL", *members("a", "c")), 1, [LATER, LATER, -1]),
+                                (members("a"), 1, [-1, LATER, -1]), ((*members("c"), "MXX", "EXAT", LATER // 1000), 1, [-1, LATER, LATER]),
+                                (("PXAT", 1, *members("a", "b", "c", "d")), 1, [-2, -2, -2])]:
+        assert c.pipeline([("SADDEX", "s", *words), ("SPEXPIRETIME", "s", *members(*"abc"))]) == [reply, times], words
+    assert c.call("EXISTS", "s") == 0
+
+
+@pytest.mark.parametrize("words", [("SADDEX", "s", "EX", 9, "KEEPTTL", *members("a")), ("SADDEX", "s", "FXX", "EX", 9, *members("a")),
+                                   ("SADDEX", "s", "MNX", "MXX", "EX", 9, *members("a")), ("SADDEX", "s", "EX", 9, "MEMBERS", 2, "a"),
+                                   ("SEXPIRE", "s", 9, "FIELDS", 1, "a"), ("SEXPIRE", "s", 9, "MEMBERS", 2, "a"), ("SEXPIRE", "s", 9, "MEMBERS", 0, "a"),
                                    ("SEXPIRE", "s", -1, "MEMBERS", 1, "a"), ("STTL", "s", "MEMBERS", 2, "a"), ("SPERSIST", "s", "FIELDS", 1, "a")])
 def test_a_malformed_list_changes_nothing(c, words):
     c.call("SADD", "s", "a")
@@ -133,7 +144,7 @@ def test_bless_scan_finds_the_blessed_keys(c, count):
 # ---- ZMOVE
 
 def pairs(reply):
-    return reply and [(name, float(score)) for name, score in zip(reply[::2], reply[1::2])]
+    return reply and [(name, float(score)) for name, score in reply]
 
 
 def test_moves_of_members_equal_a_model(c):
@@ -149,12 +160,12 @@ def test_moves_of_members_equal_a_model(c):
         words, moved = rng.choice([(("ZMOVE", "MIN"), ranked[:1]), (("ZMOVE", "MAX", "COUNT", count), ranked[::-1][:count]),
                                    (("ZMOVE", "BYSCORE", "(10", 20), [pair for pair in ranked if 10 < pair[1] <= 20]),
                                    (("ZMOVE", "BYSCORE", 30, "+inf", "COUNT", count), [pair for pair in ranked if pair[1] >= 30][:count]),
-                                   (("ZMOVEMEMBER", *only, *members(*names)), named)])
+                                   (("ZMOVEMEMBER", *only, *members(*names)), named), (("ZMOVEMEMBER", *members(*names), *only), named)])
         moved = moved if source != target else []
         assert pairs(c.call(words[0], source, target, *words[1:])) == (moved or None), words
         for name, _ in moved:
             sets[target][name] = sets[source].pop(name)
-    assert {key: dict(pairs(c.call("ZRANGE", key, 0, -1, "WITHSCORES"))) for key in sets} == sets
+    assert {key: {name: float(c.call("ZSCORE", key, name)) for name in c.call("ZRANGE", key, 0, -1)} for key in sets} == sets
 
 
 def test_a_move_to_another_type_changes_nothing(c):
@@ -172,5 +183,5 @@ def test_bzmove_waits_for_a_member(node, target):
         waiter.send(encode(("BZMOVE", "jobs", target, "MAX", 0, "COUNT", 2)))
         until(lambda: b"cmd=bzmove" in c.call("CLIENT", "LIST") and b"blocked_clients:0" not in c.call("INFO", "clients"))
         c.call("ZADD", "jobs", 1, "a", 2, "b", 3, "c")
-        assert waiter.read_raw() == encode(("c", 3, "b", 2))
+        assert waiter.read_raw() == b"*2\r\n" + encode(("c", 3)) + encode(("b", 2))
         assert [c.call("ZRANGE", key, 0, -1) for key in ("jobs", target)] == [[b"a"], [b"b", b"c"]]
