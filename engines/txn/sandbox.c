@@ -171,6 +171,7 @@ static struct shard *enter(struct draft *d, struct shard *origin)
     b->shared.string_bytes_max = origin->shared->string_bytes_max;
     b->shared.hll_sparse_max = origin->shared->hll_sparse_max;
     b->shared.script_ms_max = origin->shared->script_ms_max;
+    b->shared.has_old_members = origin->shared->has_old_members;
     b->shard.events = origin->events;
     b->shard.cmd_stats = origin->cmd_stats;
     b->shard.reactor.wall_us = (d->now_ms != 0 ? d->now_ms : origin->run.now_ms) * 1000;

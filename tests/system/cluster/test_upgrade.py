@@ -81,6 +81,26 @@ def runs_everything(node):
 
 
 @pytest.mark.full
+@pytest.mark.timeout(1800)
+def test_no_request_logs_a_record_that_a_replica_of_the_previous_release_cannot_read():
+    with start_cluster(primaries=2, replicas=1, binary=released_binary(PREVIOUS), args=["--cluster-mode", "proxy"]) as cluster:
+        groups, new = groups_of(cluster), cluster.primaries[0]
+        replace(new, None, groups)
+        if new.call("ROLE")[0] != b"master":
+            new.call("CLUSTER", "FAILOVER")
+            soon(lambda: new.call("ROLE")[0] == b"master")
+        c = new.client()
+        c.call("SADD", "b", 1)
+        for words in [("SEXPIRE", "b", 99, "MEMBERS", 1, 1), ("SADDEX", "b", "EX", 99, "MEMBERS", 1, 1), ("BLESS", "SET", "b", "NO-EVICT")]:
+            across = ("EVAL", "redis.call('SET', KEYS[1], 1) return redis.call(unpack(ARGV))", 2, "a", "b", *words)
+            for request in ([words], [("TXN", "BEGIN"), words, ("TXN", "COMMIT")], [("MULTI",), ("SET", "a", 1), words, ("EXEC",)], [across]):
+                assert b"upgrade finish" in b"".join(c.pipeline_raw(request)), request
+        assert "upgrade finish" in new.error("ACL", "SETROLE", "reader", "+get")
+        for group in groups:
+            in_sync(group)
+
+
+@pytest.mark.full
 @pytest.mark.timeout(1800)  # The test may have to build the release.
 def test_the_previous_release_is_upgraded_under_load_goes_back_and_finishes():
     old = released_binary(PREVIOUS)
