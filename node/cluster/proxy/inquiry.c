@@ -99,11 +99,9 @@ enum inquiry_answer inquiry__read(struct fragment *f)
     int64_t number = 0;
     if (wire.data[0] == '-') return INQUIRY_LATER;
     size_t head = dispatch_wire_head(wire, &number);
-    /* Each shard's stream ends somewhere else. If the request was lost with its own, those that have outlived it
- * are for other keys, unless it is a script that only reads some of its keys. */
-    if (wire.data[0] == ':' && number == RECEIPT_OVERTAKEN && f->is_sure &&
-        !(f->several && (f->job->flags & JOB_SCRIPT)))
-        number = RECEIPT_NOT_RUN;
+    /* Each shard's stream ends somewhere else. A request is one transaction on all shards that it has held, so
+     * those that have outlived it are for other keys. */
+    if (wire.data[0] == ':' && number == RECEIPT_OVERTAKEN && f->is_sure) number = RECEIPT_NOT_RUN;
     if (wire.data[0] != '$' || number <= 0)
         return number == RECEIPT_NOT_RUN && has_kept_slots(f) ? INQUIRY_NOT_RUN : INQUIRY_UNKNOWN;
     buf_consume(&f->reply, head);

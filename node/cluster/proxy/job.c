@@ -456,8 +456,10 @@ static bool take_finding(struct fragment *f)
     }
     inquiry__end(f);
     f->job->client->waited_ms = 0;
-    if (answer == INQUIRY_NOT_RUN) fragment__not_delivered(f);
-    return answer == INQUIRY_REPLY;
+    if (answer == INQUIRY_REPLY) return true;
+    if (f->job->flags & JOB_IN_TXN) f->node = f->question.primary.node; /* The error names it. */
+    fragment__not_delivered(f);
+    return false;
 }
 
 /* A node that has accepted MULTI, and then refuses EXEC, wraps its reason. */
@@ -532,7 +534,7 @@ static bool use_watch(const struct fragment *f)
 
 static bool has_lost_txn(const struct fragment *f)
 {
-    if ((f->job->flags & (JOB_IN_TXN | JOB_BEGINS_TXN)) != JOB_IN_TXN) return false;
+    if ((f->job->flags & (JOB_IN_TXN | JOB_BEGINS_TXN)) != JOB_IN_TXN || f->inquires) return false;
     const struct upstream *u = upstream__find(f->job->client, f->node);
     const struct txn_place *place = away__find(f->job->client, f->node);
     return u == NULL || u->lost || place == NULL || u->tag != place->tag;
@@ -733,7 +735,7 @@ void jobs__limit_bad_way(struct proxy_client *p)
 {
     const struct proxy_job *j = p->jobs;
     if (j == NULL || j->deliver != NULL || j->bytes >= WINDOW_BYTES ||
-        (j->flags & (JOB_HAS_RECEIPT | JOB_BLOCKS)) != JOB_HAS_RECEIPT)
+        (j->flags & (JOB_HAS_RECEIPT | JOB_BLOCKS | JOB_IN_SLICES)) != JOB_HAS_RECEIPT)
         return;
     p->oldest.seconds++;
     EACH_FRAGMENT (f, j) {

@@ -335,15 +335,15 @@ struct proxy_client {
     } peer;
 };
 
-struct
-    written { /* A group as it was at a client's first write to it that WAIT has not confirmed. */
+/* A group as it was at a client's first write to it that WAIT has not confirmed. */
+struct written {
     struct topo_id group;
     uint64_t history, incarnation, slots;
     bool is_confirmed;
+    bool is_copied; /* That was for a replica, and not only for the primary's disk. */
 };
 
 struct proxy_worker {
-
     struct proxy_client *ready;
     /* The version of the last slot map seen, and the checksum of its slot assignment. */
     uint64_t map_version, layout, marks;

@@ -75,9 +75,9 @@ static const struct slotmap_group *group_of(const struct slotmap *m, const struc
 static bool may_be_lost(const struct slotmap *m, const struct written *w)
 {
     const struct slotmap_group *g = group_of(m, w);
-    if (w->is_confirmed || g == NULL) return !w->is_confirmed;
+    if (w->is_copied || g == NULL) return !w->is_confirmed;
     if (g->history != w->history) return g->history - w->history > g->lossless;
-    return m->nodes[g->primary].info.incarnation != w->incarnation &&
+    return !w->is_confirmed && m->nodes[g->primary].info.incarnation != w->incarnation &&
            (g->members_count == 1 || g->mode == TOPO_ASYNC);
 }
 
@@ -111,9 +111,12 @@ static void merge_counts(struct proxy_job *j, struct reply *r)
     }
     replies__least(j, r);
     struct bytes counts = bytes_view(r->out->data + start, r->out->len - start);
-    bool confirms = !bytes_is(counts, ":0\r\n") && !bytes_is(counts, "*2\r\n:0\r\n:0\r\n");
-    EACH_IN (struct written, w, &p->written)
-        w->is_confirmed |= confirms;
+    if (bytes_begins(counts, "-")) return;
+    bool is_copied = memcmp(counts.data + counts.len - 4, ":0\r\n", 4) != 0; /* The last count. */
+    EACH_IN (struct written, w, &p->written) {
+        w->is_copied |= is_copied;
+        w->is_confirmed |= is_copied || bytes_begins(counts, "*2\r\n:1");
+    }
 }
 
 enum proxy_verdict written__wait(struct conn *c, const struct request *rq)

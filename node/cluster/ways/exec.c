@@ -163,7 +163,7 @@ static void add_exec(struct fragment *f, struct conn *c, const struct request *r
 static void forward_exec(struct conn *c, const struct request *rq, const struct survey *s)
 {
     uint32_t flags = proxy__of(c)->watch.keys.slot != NO_SLOT ? JOB_WATCHED : JOB_UNWATCH;
-    if (is_plain(c, s)) flags |= JOB_PIPELINED;
+    if (is_plain(c, s)) flags |= JOB_PIPELINED | (s->writes ? 0 : JOB_READS);
     /* Without a key, no redirect would tell that the workspace has moved. */
     if (s->is_confined) flags |= JOB_SAME_LAYOUT;
     proxy__of(c)->writes = s->writes;

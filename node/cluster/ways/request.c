@@ -18,16 +18,23 @@ static uint32_t flags_of(const struct request *rq, struct whereabouts keys)
     return route__may_block(rq) ? JOB_BLOCKS : keys.marked ? 0 : JOB_PIPELINED;
 }
 
+/* A read in slices can end by a timeout, which leaves none. A member of 0.3 omits some for the writes too. */
+static bool leaves_receipt(const struct conn *c, const struct request *rq)
+{
+    if (rq->spec->spread != SPREAD_JOB) return rq->spec->spread != SPREAD_CONN;
+    return (rq->spec->flags & CMD_WRITE) && c->worker->map->level >= LEVEL_0_4;
+}
+
 static struct proxy_job *job_for(struct conn *c, const struct request *rq, struct whereabouts keys)
 {
     uint32_t flags = flags_of(rq, keys);
-    if (flags != 0 && (rq->spec->flags & CMD_READONLY) && rq->spec->spread != SPREAD_SCRIPT)
-        flags |= JOB_READS;
+    if (flags != 0 && (rq->spec->flags & CMD_READONLY)) flags |= JOB_READS;
     if (unlikely(c->session.readonly) && flags == (JOB_PIPELINED | JOB_READS) &&
+        rq->spec->spread != SPREAD_SCRIPT &&
         c->worker->map->nodes[c->worker->map_me].info.az.len > 0 && route__may_use_replica(c))
         flags |= JOB_NEARBY;
-    if (rq->spec->spread != SPREAD_CONN)
-        flags |= rq->spec->spread == SPREAD_JOB ? JOB_IN_SLICES : JOB_HAS_RECEIPT;
+    if (rq->spec->spread == SPREAD_JOB) flags |= JOB_IN_SLICES;
+    if (leaves_receipt(c, rq)) flags |= JOB_HAS_RECEIPT;
     proxy__count(c->worker, WAY_FORWARDED);
     struct proxy_job *j = job__new(c, flags, replies__first);
     fragment__add_request(job__add(j, keys), rq);

@@ -34,6 +34,7 @@ static enum proxy_verdict forward(struct conn *c, const struct request *rq, uint
         slot != NO_SLOT ? route__primary_of(c->worker->map, slot) : away__places(p)->node;
     bool commits = txn_is_commit(rq->spec), begins = away__find(p, to) == NULL;
     uint32_t step = begins ? JOB_BEGINS_TXN : commits ? JOB_COMMITS_TXN : 0;
+    if (step == JOB_COMMITS_TXN && c->worker->map->level >= LEVEL_0_4) step |= JOB_HAS_RECEIPT;
     struct proxy_job *j = job__new(c, JOB_IN_TXN | step, replies__first);
     struct fragment *f = job__add(j, NOWHERE);
     if (begins) {

@@ -792,7 +792,10 @@ static bool ran_borrowed(struct worker *w, struct conn *c, const struct request 
     struct block_run run = {.waiter = NULL};
     struct slab *own = borrow__enter(w, owner);
     shard_run_waiter(&owner->shard, rq, &run, &reply);
-    if (!run.waits) dispatch__reply_end(c, &owner->shard, &reply, begin);
+    if (!run.waits) {
+        receipt_issue(receipt_ticket(c, rq->spec->flags), shard_bit(shard), reply.out, begin);
+        dispatch__reply_end(c, &owner->shard, &reply, begin);
+    }
     if (shard_has_ready(&owner->shard)) shard_serve_waiters(&owner->shard);
     borrow__leave(w, owner, own);
     if (run.waits) take_kept(NULL, &run);

@@ -19,7 +19,7 @@
 #include "node/requests/dispatch/ask.h"
 #include "node/requests/dispatch/ask_held.h"
 #include "node/requests/dispatch/barrier.h"
-#include "node/requests/dispatch/forward.h"
+#include "node/requests/dispatch/receipt.h"
 #include "node/requests/pubsub/channels.h"
 #include "node/requests/txn/named.h"
 #include "node/requests/txn/rights.h"
@@ -287,13 +287,14 @@ static void commit_step(struct step *s, struct worker *w, struct reply *reply)
         reply_error(reply, "TXNCONFLICT a transaction across nodes is changing what this one has "
                            "listed. Nothing was committed: retry the transaction");
     if (!reply->errored && txn_fits_quota(d, reply) && draft_commit(d, node_txid(w), reply)) {
+        reply_ok(reply);
+        if (s->writes) receipt_issue(receipt_ticket(t->conn, CMD_WRITE), d->written, reply->out, 0);
         if (d->documents > 1) ask_note_commit();
         /* Publish from a shard that the transaction has written to, so that the messages wait for
          * its WAL as the reply does. */
         draft_each_message(d, publish,
                            d->shard[__builtin_ctzll(s->writes ? d->written : s->shards)]);
         t->outcome = COMMITTED;
-        reply_ok(reply);
     } else {
         note_conflict(t, buf_bytes(reply->out));
         stat_bump(&w->shard.cmd_stats[t->rq.spec->id].failed, 1);

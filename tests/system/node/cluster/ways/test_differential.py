@@ -5,7 +5,9 @@ sync mode, and the clients' node has no keys and never fails, so no reply may be
 import concurrent.futures
 import itertools
 import random
+import signal
 import threading
+import time
 
 import pytest
 
@@ -13,6 +15,7 @@ from moonlib.across import PROXY, slot_of
 from moonlib.cluster import SLOTS, soon, start_cluster
 from moonlib.copies import move_slots
 from moonlib.groups import groups_of, hand_over, in_sync, serving, set_mode
+from moonlib.resp import encode
 from moonlib.server import start_moon
 from moonlib.together import until
 
@@ -29,7 +32,7 @@ class Requests:
 
     def __init__(self, name):
         self.name, self.random, self.hot = name, random.Random(f"{name} {random.random()}"), 0
-        self.keys = {kind: [f"{name}:{kind}{n}" for n in range(6)] for kind in ("number", "list", "hash", "zset", "large")}
+        self.keys = {kind: [f"{name}:{kind}{n}" for n in range(6)] for kind in ("number", "list", "hash", "zset", "large", "graph")}
 
     def key(self, kind):
         """Now and then it has the wrong type."""
@@ -38,7 +41,8 @@ class Requests:
     def read(self):
         key = self.key
         return self.random.choice([("GET", key("number")), ("GET", self.random.choice(CONSTANTS)), ("TTL", key("number")), ("LRANGE", key("list"), 0, -1),
-                                   ("HGET", key("hash"), "f1"), ("ZRANGE", key("zset"), 0, -1, "WITHSCORES"), ("LLEN", key("large"))])
+                                   ("HGET", key("hash"), "f1"), ("ZRANGE", key("zset"), 0, -1, "WITHSCORES"), ("LLEN", key("large")),
+                                   ("EVAL_RO", "return redis.pcall('GET', KEYS[1])", 1, key("number"))])
 
     def write(self):
         key, n = self.key, self.random.randrange(4)
@@ -50,7 +54,8 @@ class Requests:
         return self.random.choice([("MGET", key("number"), key("number"), CONSTANTS[n]), ("MSET", key("number"), n, key("number"), n + 1),
                                    ("DEL", key("number"), key("list")), ("EXISTS", key("hash"), key("list")), ("MSETNX", key("number"), 1, key("number"), 2),
                                    ("LMOVE", key("list"), key("list"), "LEFT", "RIGHT"), ("LMPOP", 2, key("list"), key("list"), "LEFT"),
-                                   ("RENAME", key("number"), key("number")), ("ZUNIONSTORE", key("zset"), 2, key("zset"), key("zset"), "AGGREGATE", "MAX")])
+                                   ("RENAME", key("number"), key("number")), ("ZUNIONSTORE", key("zset"), 2, key("zset"), key("zset"), "AGGREGATE", "MAX"),
+                                   ("COPY", key("number"), key("number"), "REPLACE"), ("ZMOVE", key("zset"), key("zset"), "MIN")])
 
     def script(self):
         script, numbers = self.random.choice(SCRIPTS), self.random.sample(self.keys["number"], 3)
@@ -68,6 +73,14 @@ class Requests:
         if kind == 1:
             self.hot += 1
             return [("EVAL", "redis.call('INCR', KEYS[1]) return redis.call('INCR', KEYS[2])", 2, "hot", f"{self.name}:beside")]
+        if kind == 3:
+            return [("MULTI",), self.read(), ("EXEC",)]
+        if kind == 4:
+            return [("EVAL", "return redis.pcall('SET', KEYS[1], redis.call('STRLEN', KEYS[2]))", 2, self.key("number"), self.key("number"))]
+        if kind == 5 and self.random.random() < 0.3:
+            return [("GRAPH.ADDNODE", self.key("graph"), "Person")]
+        if kind == 6 and self.random.random() < 0.3:
+            return [("MULTI",), self.single(), ("EXEC", self.random.choice(["NX", "XX"]), self.key("number"))]
         if kind == 2 and self.random.random() < 0.2:
             return [("RPUSH", key := self.key("large"), str(self.random.random()) * 5000), ("BLPOP", key, 0)]
         return [self.single()]
@@ -183,6 +196,30 @@ def test_no_reply_depends_on_a_shortcut(both, shortcut, unused):
         assert unused not in compare(both, shortcut, [kill])
     finally:
         both[1].call("DEBUG", "WITHOUT-SHORTCUT", "none")
+
+
+def test_pipelines_outlast_a_failover_that_keeps_only_some_shards_writes():
+    """A large value clogs one shard's stream to the frozen replica, which so gets later writes and lacks earlier ones."""
+    with start_cluster(primaries=1, replicas=1, shards=4, appendonly="yes", args=PROXY) as cluster, start_moon() as single:
+        (group,), front = groups_of(cluster), cluster.add()
+        cluster.settle()
+        set_mode(group, "sync")
+        clients = [(Requests(f"uneven{n}"), front.client(), single.client()) for n in range(40)]
+        for turn in range(3):
+            primary, replica = in_sync(group)
+            pipelines = [[command for command in requests.pipeline() if "hot" not in command] for requests, _, _ in clients]
+            replica.signal(signal.SIGSTOP)
+            primary.client().send(encode(["SETRANGE", f"clog{turn}", 0, random.randbytes(8 << 20)]))
+            until(lambda primary=primary: "cmdstat_setrange" in primary.text("INFO", "commandstats"))
+            for (_, ours, _), commands in zip(clients, pipelines, strict=True):
+                ours.send(b"".join(map(encode, commands)))
+            time.sleep(0.1)
+            primary.kill()
+            replica.signal(signal.SIGCONT)
+            for (_, ours, theirs), commands in zip(clients, pipelines, strict=True):
+                assert [ours.read_raw() for _ in commands] == theirs.pipeline_raw(commands), [str(command)[:200] for command in commands]
+            primary.start()
+            in_sync(group)[0].call("CONFIG", "RESETSTAT")
 
 
 @pytest.mark.full

@@ -4,6 +4,7 @@ import itertools
 import random
 import select
 import signal
+import time
 
 import pytest
 
@@ -228,6 +229,59 @@ def test_a_failover_in_sync_mode_is_only_a_delay(size):
         for client, (commands, wanted) in zip(clients, pipelines, strict=True):
             assert [value_of(client.read_raw()) for _ in commands] == wanted
         assert front.call("EXISTS", *jobs) == 0
+
+
+READ = "return redis.call('GET', KEYS[1])"
+# What precedes a write of the same key, and the replies.
+BEFORE_A_WRITE = {"MULTI": ([("MULTI",), ("GET", "KEY"), ("EXEC",)], [b"OK", b"QUEUED", [b"old"]]),
+                  "EVAL_RO": ([("EVAL_RO", READ, 1, "KEY")], [b"old"]),
+                  "script": ([("EVAL", f"redis.call('INCR', KEYS[2]) {READ}", 2, "KEY", "OTHER")], [b"old"]),
+                  "COPY": ([("COPY", "KEY", "OTHER")], [1]),
+                  "graph": ([("GRAPH.ADDNODE", "OTHER", "Person")], [0]),
+                  "TXN": ([("TXN", "COMMIT")], [b"OK"])}
+
+
+@pytest.mark.parametrize("kind", BEFORE_A_WRITE)
+def test_a_failover_in_sync_mode_repeats_nothing_that_has_run(kind):
+    """The replica is held up, so the first write keeps all replies on the primary until that dies."""
+    with six_and_one() as (groups, front), contextlib.ExitStack() as stack:
+        set_mode(groups[0], "sync")
+        primary, replica = in_sync(groups[0])
+        (commands, wanted), reads, clients = BEFORE_A_WRITE[kind], kind in ("MULTI", "EVAL_RO"), []
+        for _ in range(6):  # Their keys and their peers are on various shards.
+            client, keys = stack.enter_context(front.client()), {"KEY": new_key(), "OTHER": new_key()}
+            client.pipeline([("SET", keys["KEY"], "old"), *[("TXN", "BEGIN"), ("INCR", keys["OTHER"])] * (kind == "TXN")])
+            pipeline = [*[("APPEND", "KEY", "")] * reads, *commands, ("APPEND", "KEY", "er")]
+            clients.append((client, [[keys.get(word, word) for word in command] for command in pipeline]))
+        with frozen(replica):
+            for client, pipeline in clients:
+                client.send(b"".join(map(encode, pipeline)))
+            time.sleep(0.3)
+            primary.kill()
+        for client, pipeline in clients:
+            assert [value_of(client.read_raw()) for _ in pipeline] == [*[3] * reads, *wanted, 5]
+
+
+def test_a_commit_that_never_reached_its_primary_is_a_conflict():
+    with six_and_one() as (groups, front), front.client() as client:
+        set_mode(groups[0], "sync")
+        key, primary = new_key(), in_sync(groups[0])[0]
+        client.pipeline([("TXN", "BEGIN"), ("INCR", key)])
+        primary.signal(signal.SIGSTOP)
+        client.send(encode(["TXN", "COMMIT"]))
+        assert client.read_raw().startswith(b"-TXNCONFLICT Node " + primary.id.encode())
+        primary.kill()
+        assert client.call("INCR", key) == 1
+
+
+def test_the_primarys_own_disk_proves_nothing_after_a_failover():
+    with six_and_one() as (groups, front), front.client() as client:
+        primary, replica = in_sync(groups[0])
+        with frozen(replica):
+            assert client.pipeline([("SET", new_key(), 1), ("WAITAOF", 1, 0, 0)])[1] == [1, 0]
+            primary.kill()
+        serving([replica])
+        assert client.call_raw("WAITAOF", 1, 0, 0).startswith(b"-IOERR A primary was lost")
 
 
 def test_readers_of_the_same_keys_claim_nothing(nodes):
