@@ -89,8 +89,26 @@ static enum admission meet_fence(struct conn *c, const struct request *rq)
     return admit_stopped(c);
 }
 
+/* Beside a member of 0.2 or earlier, the level never rises, so a request would wait for ever or reach a
+ * node that cannot read it. */
+static COLD bool refuses_beside_old(struct conn *c, const struct request *rq)
+{
+    const struct slotmap *m = c->worker->map;
+    bool has_old = false;
+    for (uint32_t i = 0; i < m->nodes_count; i++)
+        has_old |= i != c->worker->map_me && m->nodes[i].info.level < LEVEL_0_3;
+    bool may_leave = rq->spec->run != NULL && route__is_proxied(c, rq);
+    if (!has_old || !(may_leave || rq->spec->keys.first > 0 || (rq->spec->flags & CMD_WRITE)))
+        return false;
+    if (conn_is_peer(c)) proxy__of(c)->peer.fenced = true;
+    dispatch_refuse(c, rq, ROUTE_TOO_OLD);
+    return true;
+}
+
 static enum admission admit(struct conn *c, struct request *rq)
 {
+    if (unlikely(c->worker->map->level < LEVEL_0_3) && refuses_beside_old(c, rq))
+        return ADMISSION_REFUSED;
     bool direct = cluster_opts.mode == CLUSTER_MODE_REDIRECT && proxy__of(c) == NULL &&
                   !workspace_is_bound(c) && rq->spec->keys.first > 0 &&
                   !(c->flags & (CONN_ADMIN_PORT | CONN_TXN | CONN_SENTINEL_PORT)) &&

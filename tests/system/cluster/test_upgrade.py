@@ -272,6 +272,25 @@ def test_requests_across_nodes_stay_whole_through_the_upgrade_and_after_it():
 
 @pytest.mark.full
 @pytest.mark.timeout(1800)
+@pytest.mark.parametrize("first", ["leader", "observer"])
+def test_the_previous_release_is_upgraded_though_its_own_upgrade_was_never_finished(first):
+    with start_cluster(primaries=3, replicas=1, binary=released_binary(LEVEL_3), appendonly="yes", shards=2, args=["--cluster-mode", "proxy"]) as cluster:
+        groups = groups_of(cluster)
+        for group in groups:
+            set_mode(group, "sync")
+        for node in cluster.nodes:
+            replace(node, released_binary(PREVIOUS), groups)
+        assert {node.info()["feature_level"] for node in cluster.nodes} == {"3"}
+        load, start = Across(cluster.nodes), cluster.with_role(first)[0]
+        for node in sorted(cluster.nodes, key=lambda node: node is not start):
+            load.goes_on()
+            replace(node, None, groups)
+            soon(lambda: {each.info()["feature_level"] for each in cluster.nodes} == {"4"})
+        load.end(start)
+
+
+@pytest.mark.full
+@pytest.mark.timeout(1800)
 @pytest.mark.parametrize("release", [LEVEL_1, LEVEL_2, LEVEL_3])
 def test_a_cluster_of_an_early_release_opens_when_all_members_start_on_this_one(release):
     with start_cluster(primaries=3, replicas=1, binary=released_binary(release), appendonly="yes", args=["--requirepass", "pw"], login=("pw",)) as cluster:
@@ -285,6 +304,9 @@ def test_a_cluster_of_an_early_release_opens_when_all_members_start_on_this_one(
         early.stop()
         early.start(binary=None)
         soon(lambda: "Start all members with this release" in early.error("GET", "a") and (release == LEVEL_3 or "cannot share a cluster" in early.log()))
+        with early.client() as client:
+            client.pipeline([("AUTH", "pw"), ("CLIENT", "CAPA", "proxy")])
+            assert all("Start all members" in str(reply) for reply in client.pipeline([("GET", "b"), ("MSET", "a", 1, "b", 2), ("DBSIZE",)]))
         for node in cluster.nodes:
             node.stop()
         for node in cluster.nodes:
