@@ -497,6 +497,8 @@ static enum status admit_items(struct message *m, const struct worker *w)
     enum status status = m->head.flags & HEAD_IN_TXN ? STATUS_YES : admit_part(m, w);
     if (status != STATUS_YES) return status;
     if (m->lacks_turn) return STATUS_BUSY;
+    /* A pipeline's reads are then sent in turn, so that MONITOR shows each, and once. */
+    if (is_batch_peek(m) && node.monitors != 0) return STATUS_BUSY;
     prefetch((const void *)m->keys.data, (uint32_t)COUNT_IN(struct db_key, &m->keys));
     bool is_first_claim = m->part == NULL && !(m->head.flags & (HEAD_PEEKS | HEAD_IN_TXN));
     EACH_KEY (key, m) {

@@ -117,6 +117,21 @@ def test_a_scan_that_takes_turns_at_the_members_ends(nodes):
     assert (cursor, len(seen)) == (b"0", 1000)
 
 
+def test_a_querys_cursor_names_none_of_a_later_process():
+    def new_cursor():
+        return soon(lambda: not node.error("FT.INFO", "idx") and node.call("FT.AGGREGATE", "idx", "*", "LOAD", 1, "n", "WITHCURSOR", "COUNT", 1))[1]
+
+    with start_cluster(primaries=1, appendonly="yes", args=PROXY) as cluster:
+        (node,) = cluster.nodes
+        node.client().pipeline([("FT.CREATE", "idx", "SCHEMA", "n", "NUMERIC"), *(("HSET", n, "n", n) for n in range(5))])
+        old = new_cursor()
+        node.stop()
+        node.start()
+        cluster.wait_ok()
+        assert node.call("FT.CURSOR", "READ", "idx", new_cursor())[1] != 0
+        assert "Cursor not found" in node.error("FT.CURSOR", "READ", "idx", old)
+
+
 def test_one_scan_goes_on_through_the_groups(nodes):
     keys = [f"page:{n}" for n in range(90)]
     with nodes[1].client() as client:
@@ -294,6 +309,24 @@ def test_readers_of_the_same_keys_claim_nothing(nodes):
         client.send(b"".join(encode(["GET", key]) for key in keys))
     assert all(client.read_raw() == b"$-1\r\n" for client in clients for _ in keys)
     assert reads() - before == len(clients) * len(keys)
+
+
+def test_an_owner_sees_and_pauses_a_pipelines_reads(nodes):
+    (groups, front), keys = nodes, [key for n in range(4) for key in apart(f"seen{n}:")]
+    reads, owner = [("GET", key) for key in keys], serving(groups[0])
+    owner.call("CONFIG", "SET", "slowlog-log-slower-than", 0)
+    front.client().pipeline([*reads, *(("LRANGE", key, 0, -1) for key in keys)])
+    assert {entry[3][0] for entry in owner.call("SLOWLOG", "GET", 100) if entry[3][1:2] == [keys[0].encode()]} == {b"GET", b"LRANGE"}
+    owner.call("CONFIG", "SET", "slowlog-log-slower-than", 10000)
+    began = time.monotonic()
+    owner.call("CLIENT", "PAUSE", 500, "ALL")
+    front.client().pipeline(reads)
+    assert time.monotonic() - began > 0.45
+    with owner.client() as monitor:
+        monitor.call("MONITOR")
+        front.client().pipeline(reads)
+        front.call("DEL", keys[0])
+        assert [monitor.read_raw().split()[3] for _ in range(5)] == [b'"GET"'] * 4 + [b'"DEL"']
 
 
 def test_a_long_reply_that_was_lost_halfway_is_completed_from_its_receipt():
