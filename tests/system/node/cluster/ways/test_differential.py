@@ -7,7 +7,6 @@ import itertools
 import random
 import signal
 import threading
-import time
 
 import pytest
 
@@ -17,7 +16,7 @@ from moonlib.copies import move_slots
 from moonlib.groups import groups_of, hand_over, in_sync, serving, set_mode
 from moonlib.resp import encode
 from moonlib.server import start_moon
-from moonlib.together import until
+from moonlib.together import let_pass, until
 
 CLIENTS = 4
 CONSTANTS = [f"constant{n}" for n in range(6)]
@@ -213,7 +212,7 @@ def test_pipelines_outlast_a_failover_that_keeps_only_some_shards_writes():
             until(lambda primary=primary: "cmdstat_setrange" in primary.text("INFO", "commandstats"))
             for (_, ours, _), commands in zip(clients, pipelines, strict=True):
                 ours.send(b"".join(map(encode, commands)))
-            time.sleep(0.1)
+            let_pass(0.1, "the primary runs what it can, and no reply shows that")
             primary.kill()
             replica.signal(signal.SIGCONT)
             for (_, ours, theirs), commands in zip(clients, pipelines, strict=True):

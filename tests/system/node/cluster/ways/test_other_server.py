@@ -13,7 +13,7 @@ from moonlib.cluster import SLOTS, soon, start_cluster
 from moonlib.copies import move_slots
 from moonlib.groups import groups_of, hand_over, in_sync, serving, set_mode
 from moonlib.resp import ReplyError, encode, value_of
-from moonlib.together import until
+from moonlib.together import let_pass, until
 from moonlib.workspaces import Workspace
 
 NUMBERS, USED_SLOTS = itertools.count(), set()
@@ -271,7 +271,7 @@ def test_a_failover_in_sync_mode_repeats_nothing_that_has_run(kind):
         with frozen(replica):
             for client, pipeline in clients:
                 client.send(b"".join(map(encode, pipeline)))
-            time.sleep(0.3)
+            let_pass(0.3, "the primary runs what it can, and no reply shows that")
             primary.kill()
         for client, pipeline in clients:
             assert [value_of(client.read_raw()) for _ in pipeline] == [*[3] * reads, *wanted, 5]
@@ -292,6 +292,7 @@ def test_a_commit_that_never_reached_its_primary_is_a_conflict():
 def test_the_primarys_own_disk_proves_nothing_after_a_failover():
     with six_and_one() as (groups, front), front.client() as client:
         primary, replica = in_sync(groups[0])
+        primary.call("CONFIG", "SET", "appendfsync", "always")  # It answers before it gives the replica up.
         with frozen(replica):
             assert client.pipeline([("SET", new_key(), 1), ("WAITAOF", 1, 0, 0)])[1] == [1, 0]
             primary.kill()
