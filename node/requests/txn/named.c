@@ -19,7 +19,9 @@
 #define ABORTED "-EXECABORT the transaction was aborted. Begin a new one\r\n"
 #define COMMITTED "-NOTXN the transaction has been committed, and nothing more was changed\r\n"
 #define CLOSED NAMED_CONFLICT("the transaction was killed, or its node has changed its role")
-#define OUT_OF_STEP NAMED_CONFLICT("a numbered request is missing, or has come again too late")
+#define OUT_OF_STEP                                                                                \
+    NAMED_CONFLICT(                                                                                \
+        "a numbered request is missing or has come again too late, or the first is not 1")
 #define REPEATED                                                                                   \
     NAMED_CONFLICT("the same write has come on two connections, as it does when a client repeats " \
                    "it. To mean it twice, number the requests: TXN DO id/1, TXN DO id/2")

@@ -70,7 +70,7 @@ static uint64_t take_hex(const uint8_t **at, uint32_t digits)
     return number;
 }
 
-/* Parses "id" or "id/step". */
+/* Parses "id" or "id/step". A malformed step is one that never comes, so that it ends the transaction. */
 static bool parse_id(struct bytes text, struct order *o, uint64_t *member_out)
 {
     uint64_t step = 0;
@@ -83,10 +83,9 @@ static bool parse_id(struct bytes text, struct order *o, uint64_t *member_out)
     o->key.ms = take_hex(&at, 12);
     o->key.seq = take_hex(&at, 16);
     if (text.len == ID_DIGITS) return true;
-    bool has_step =
-        *at == '/' && num_parse_u64(bytes_view(at + 1, text.len - ID_DIGITS - 1), &step);
-    o->step = (uint32_t)step;
-    return has_step && step > 0 && step <= UINT32_MAX;
+    bool has_step = num_parse_u64(bytes_view(at + 1, text.len - ID_DIGITS - 1), &step);
+    o->step = has_step && step > 0 && step < UINT32_MAX ? (uint32_t)step : UINT32_MAX;
+    return *at == '/';
 }
 
 /* ---- Sending errands */

@@ -52,7 +52,7 @@ def test_any_connection_takes_part_and_stays_outside(clients):
 def test_an_unknown_id_changes_nothing(clients):
     a = clients[0]
     txn = begin(a)
-    for wrong in "", "7", txn[:-1] + "01"[txn[-1] == "0"], "f" * len(txn), txn[:12] + "ff" + txn[14:], txn + "/0", txn + "/x":
+    for wrong in "", "7", txn[:-1] + "01"[txn[-1] == "0"], "f" * len(txn), txn[:12] + "ff" + txn[14:], txn + "0":
         assert {code(a, "TXN", "DO", wrong, "SET", "k", 1), code(a, "TXN", "COMMIT", wrong), code(a, "TXN", "ABORT", wrong)} == {"-NOTXN"}
     assert a.pipeline([("TXN", "DO", txn, "SET", "k", 1), ("TXN", "ABORT", txn), ("TXN", "ABORT", txn)]) == [b"OK"] * 3
     assert code(a, "TXN", "COMMIT", txn) == "-EXECABORT" and a.call("DBSIZE") == 0
@@ -73,6 +73,10 @@ def test_a_step_that_never_reached_the_transaction_keeps_it_from_committing(clie
     assert a.pipeline_raw([("TXN", "DO", txn, "SET", "k", 1), ("TXN", "DO", txn), ("TXN", "COMMIT", txn)])[2].startswith(b"-TXNCONFLICT")
     txn = begin(a)
     assert a.pipeline_raw([("TXN", "DO", f"{txn}/1", "SET", "k", 1), ("TXN", "COMMIT", f"{txn}/3")])[1].startswith(b"-TXNCONFLICT")
+    for first in 0, "x":
+        txn = begin(a)
+        replies = a.pipeline_raw([("TXN", "DO", f"{txn}/{first}", "DECR", "from"), ("TXN", "DO", f"{txn}/1", "INCR", "to"), ("TXN", "COMMIT", f"{txn}/2")])
+        assert replies[2].startswith(b"-TXNCONFLICT")
     assert a.call("DBSIZE") == 0
 
 
