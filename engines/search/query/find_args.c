@@ -479,7 +479,8 @@ static void set_exact_in_nots(struct node *n)
 static void number_words_from(struct node *n, uint32_t first)
 {
     for (; n != NULL; n = n->next) {
-        n->number += first;
+        n->number = first == WORD_UNCOUNTED || n->number == WORD_UNCOUNTED ? WORD_UNCOUNTED
+                                                                           : n->number + first;
         number_words_from(n->kids, first);
     }
 }
@@ -502,17 +503,19 @@ static void drop_short_patterns(struct node *n, size_t least)
     }
 }
 
-/* The query of FILTER must match too, and adds nothing to the score. */
-static bool add_filter_query(const struct find *f, struct bytes text, struct query *q,
-                             struct arena *arena, struct buf *why)
+/* The query of FILTER must match too, and adds nothing to the score. Release 0.3 sees only the last. */
+static bool add_filter_query(const struct find *f, uint32_t i, struct query *q, struct arena *arena,
+                             struct buf *why)
 {
     struct query filter;
-    if (!query_read(&filter, text, syntax_of(f), f->params, arena, why)) return false;
+    bool is_last = i + 1 == f->queries_count;
+    if (!query_read(&filter, f->queries[i], syntax_of(f), f->params, arena, why)) return false;
     if (filter.knn.k > 0) return refuse(why, "KNN stands in the query, not in FILTER");
     proximity_arrange(filter.root, &(struct find){.slop = -1}, arena);
-    number_words_from(filter.root, q->words);
+    number_words_from(filter.root, is_last ? q->words : WORD_UNCOUNTED);
     filter.root->weight = 0;
-    q->words += filter.words;
+    filter.root->is_narrowed = true;
+    if (is_last) q->words += filter.words;
     q->root = wrap(arena, q->root, filter.root);
     return true;
 }
@@ -528,7 +531,7 @@ bool find_read_query(const struct find *f, struct query *q, struct arena *arena,
     if (f->fields.count > 0) set_fields(q->root, without_at_signs(f->fields, arena), arena);
     proximity_arrange(q->root, f, arena);
     for (uint32_t i = 0; i < f->queries_count; i++)
-        if (!add_filter_query(f, f->queries[i], q, arena, why)) return false;
+        if (!add_filter_query(f, i, q, arena, why)) return false;
     if (f->language.len > 0) set_language(q->root, f->language);
     if (f->verbatim) set_exact(q->root);
     set_exact_in_nots(q->root);

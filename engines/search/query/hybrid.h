@@ -32,6 +32,7 @@ struct hybrid {
     uint32_t loads_count;
     struct bytes *steps; /* The steps of FT.AGGREGATE that follow the fusion. */
     uint32_t steps_count, filters_count;
+    struct bytes filters[FILTER_QUERIES_MAX]; /* As the client wrote them. */
     bool is_combined, has_limit, has_cursor;
     bool linear, loads_all, no_content, lenient;
     uint32_t k, window, offset, count, ef;

@@ -93,9 +93,24 @@ static struct bytes vector_query(struct hybrid *h, uint32_t leg, struct bytes am
     return keep(h, &text);
 }
 
+/* A leg joins its filters into one text. Each must be a query by itself, or a stray parenthesis in one
+ * could undo the others. */
+static bool check_filters(struct call *c, struct hybrid *h)
+{
+    struct buf why = {.tag = MEM_EXEC};
+    struct query query;
+    bool ok = true;
+    for (uint32_t i = 0; ok && h->filters_count > 1 && i < h->filters_count; i++)
+        ok = query_read(&query, h->filters[i], QUERY_DIALECT_2, h->params, &h->arena, &why);
+    if (!ok) reply_errorf(c->reply, "%.*s", (int)why.len, (const char *)why.data);
+    buf_free(&why);
+    return ok;
+}
+
 /* Takes ownership of h. If `ok` is false, an error has been sent. */
 static void begin(struct call *c, struct hybrid *h, struct bytes among, bool ok)
 {
+    ok = ok && check_filters(c, h);
     for (uint32_t leg = DENSE; leg < LEGS && ok; leg++) {
         if (h->legs[leg].field.len == 0) continue;
         ok = resolve_vector(c, h, &h->legs[leg]);
@@ -150,7 +165,8 @@ static bool read_combine(struct call *c, struct hybrid *h, struct args *a)
  * even a bare word as a query. */
 static bool add_filter(struct call *c, struct hybrid *h, uint32_t first, struct bytes query)
 {
-    if (++h->filters_count > FILTER_QUERIES_MAX) return refuse(c, FIND_TOO_MANY_FILTERS);
+    if (h->filters_count == FILTER_QUERIES_MAX) return refuse(c, FIND_TOO_MANY_FILTERS);
+    h->filters[h->filters_count++] = query;
     for (uint32_t leg = first; leg < LEGS; leg++) {
         struct buf text = {.tag = MEM_EXEC};
         buf_add_bytes(&text, h->legs[leg].filter);

@@ -82,7 +82,9 @@ bool match__open_leaf(struct match *m, struct node *n, struct buf *why)
         if (ix->text != NULL && n->term.fields != 0) {
             struct text_scorer scorer = m->scorer;
             scorer.weight = n->weight;
-            n->part = text_leaf(ix->text, &n->term, m->word_counts[n->number], &scorer);
+            struct bytes counts =
+                n->number != WORD_UNCOUNTED ? m->word_counts[n->number] : BYTES_LIT("");
+            n->part = text_leaf(ix->text, &n->term, counts, &scorer);
             if (n->part == NULL) return refuse_memory(why);
         }
     } else if (n->kind == NODE_TAG) {
@@ -155,7 +157,7 @@ static bool open_node(struct match *m, struct node *n, struct buf *why)
         kid->weight *= n->weight;
         if (!is_ignored(m, kid) && !open_node(m, kid, why)) return false;
         /* An ignored node is normally dropped. In two cases it must match nothing instead: it is
-         * the whole query, which options such as FILTER may only narrow; or it is an empty group
+         * a whole query, also that of a FILTER; or it is an empty group
          * after `-` or `~`. */
         if (is_ignored(m, kid) && (kid->is_narrowed || (node_is_group(kid) && !node_is_group(n))))
             kid->kind = NODE_NONE;

@@ -381,6 +381,43 @@ static struct node *or_its_pieces(struct parser *p, struct node *joined)
     return any;
 }
 
+static struct node *make_uncounted(struct parser *p, struct args fields, enum text_how how,
+                                   struct bytes text)
+{
+    struct node *n = make_word(p, fields, how, text);
+    if (n == NULL) return NULL;
+    n->number = WORD_UNCOUNTED;
+    p->words--;
+    return n;
+}
+
+/* A parameter in `$name*` can hold several words, as `SKU-12` does. It then also matches those as a phrase
+ * that ends in a prefix. */
+static struct node *or_its_words(struct parser *p, struct node *whole)
+{
+    struct bytes text = whole->term.text;
+    size_t last = 0; /* Where the last word begins. */
+    for (size_t i = 0; i < text.len; i++)
+        if (text.data[i] == '\\')
+            i++;
+        else if (!is_word(text.data[i]))
+            last = i + 1;
+    if (last == 0) return whole;
+    struct node *any = make(p, NODE_OR, whole->fields), *all = make(p, NODE_AND, whole->fields);
+    struct node *head = make_uncounted(p, whole->fields, TEXT_WORD, bytes_view(text.data, last));
+    if (any == NULL || all == NULL || head == NULL) return NULL;
+    any->kids = whole;
+    whole->next = all;
+    all->kids = head;
+    head->weight = 0; /* Its score would depend on the shard. */
+    if (last == text.len) return any;
+    all->has_slop = all->in_order = true;
+    all->slop = 0;
+    head->next = make_uncounted(p, whole->fields, TEXT_PREFIX,
+                                bytes_view(text.data + last, text.len - last));
+    return head->next != NULL ? any : NULL;
+}
+
 static struct node *read_plain(struct parser *p, struct args fields)
 {
     struct bytes word;
@@ -389,7 +426,9 @@ static struct node *read_plain(struct parser *p, struct args fields)
     bool open = peek(p) == '*';
     p->at += open;
     struct node *n = make_word(p, fields, open ? TEXT_PREFIX : TEXT_WORD, word);
-    return n == NULL || open || p->data[from] == '$' ? n : or_its_pieces(p, n);
+    bool is_param = p->data[from] == '$';
+    if (n == NULL || open != is_param) return n;
+    return is_param ? or_its_words(p, n) : or_its_pieces(p, n);
 }
 
 /* Skips the punctuation between the word just read and another, as in `SKU-1234` and `1.5`. Returns
@@ -403,7 +442,12 @@ static bool take_joint(struct parser *p, bool *is_phrase)
     uint8_t next = peek_at(p, at);
     if (at == p->at || p->data[p->at - 1] == '*' || !(is_word(next) || next == '\\' || next == '$'))
         return false;
+    size_t from = p->at;
     p->at = at;
+    if (next_is(p, "w'") || next_is(p, "ismissing(") || next_is(p, "exists($")) {
+        p->at = from;
+        return false;
+    }
     *is_phrase &= joins;
     return true;
 }

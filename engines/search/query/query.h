@@ -12,6 +12,9 @@
 #include "shard/base/buf.h"
 
 #define QUERY_DEPTH_MAX 128u
+/* The `number` of a word that the shards do not count. Members of two releases must agree on the number of
+ * a query's words, so a word that release 0.3 does not see in the same arguments has this. */
+#define WORD_UNCOUNTED UINT32_MAX
 #define QUERY_PARTS_MAX 1024u
 #define QUERY_WORDS_MAX 4096u /* Those in phrases and parameters count too. */
 
@@ -57,7 +60,7 @@ struct node {
     bool has_infields;     /* INFIELDS has set or narrowed `fields`. */
     bool is_empty_literal; /* The tag is written as two quotes, and not given as a parameter. */
     bool has_phonetic;     /* The attribute $phonetic applies to the node. */
-    /* This node is the user's whole query, and its siblings come from options such as FILTER. */
+    /* This node is a whole query, that of the user or of a FILTER, so it is never dropped. */
     bool is_narrowed;
     uint32_t yield;  /* The number of score_as among the named distances, from 1. */
     uint32_t number; /* For WORD and NEAR: its number among the nodes of its kind, from 0. */
@@ -94,7 +97,7 @@ struct query {
     /* NULL, or a flag for each hash slot, set if the slot's keys must not match. */
     const bool *hidden_slots;
     struct plan *plan; /* The vector search that the shards share (plan.h), or NULL. */
-    uint32_t words;    /* The number of WORD nodes. */
+    uint32_t words;    /* The number of WORD nodes that are counted. */
     enum text_scoring scoring;
     bool keeps_stop_words; /* If set, a stop word finds nothing. */
 };

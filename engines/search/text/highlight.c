@@ -37,7 +37,7 @@ struct highlighter *highlighter_new(struct text *t, const struct text_term *term
         if (text__is_pattern(terms[i].how)) {
             text__pattern_open(&h->patterns[h->patterns_count++], &terms[i]);
         } else {
-            text__pick_words(t, &terms[i], &h->meant);
+            text__pick_words(t, &terms[i], WORDS_OF_QUESTION, &h->meant);
         }
     }
     if (h->meant.count > 1)

@@ -234,11 +234,16 @@ static bool pick_word(struct text *t, const struct text_term *q, struct bytes wo
     return true;
 }
 
+static enum words_of words_of(const struct text_term *q)
+{
+    return q->how == TEXT_PHRASE ? WORDS_OF_PHRASE : WORDS_OF_QUESTION;
+}
+
 bool text__ask(struct text *t, const struct text_term *q, struct asked *out)
 {
     UNINITIALIZED struct words words;
     struct word word;
-    words_begin(&words, q->text, WORDS_OF_QUESTION);
+    words_begin(&words, q->text, words_of(q));
     while (words_next(&words, &word)) {
         struct picks picks = {.terms = NULL};
         if (!pick_word(t, q, word.text, &picks)) continue;
@@ -251,11 +256,12 @@ bool text__ask(struct text *t, const struct text_term *q, struct asked *out)
 }
 
 /* Repeated words would select the same terms again and again, so duplicates are removed early. */
-void text__pick_words(struct text *t, const struct text_term *q, struct picks *all)
+void text__pick_words(struct text *t, const struct text_term *q, enum words_of of,
+                      struct picks *all)
 {
     UNINITIALIZED struct words words;
     struct word word;
-    words_begin(&words, q->text, WORDS_OF_QUESTION);
+    words_begin(&words, q->text, of);
     while (words_next(&words, &word)) {
         (void)pick_word(t, q, word.text, all);
         if (all->count > 2 * all->distinct + SPARE_PICKS) text__picks_sort(all);
@@ -267,7 +273,7 @@ bool text__pick_some(struct text *t, const struct text_term *q, struct text_step
 {
     uint8_t folded[WORD_BYTES_MAX];
     if (text__is_pattern(q->how)) return pick_pattern(t, q, fold_pattern(q, folded), steps, out);
-    text__pick_words(t, q, out);
+    text__pick_words(t, q, words_of(q), out);
     text__picks_sort(out);
     return false;
 }

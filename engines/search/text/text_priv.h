@@ -170,7 +170,8 @@ struct asked {
  * the allowance is spent. */
 bool text__ask(struct text *t, const struct text_term *q, struct asked *out);
 /* Adds the dictionary terms of all its words to `all`, unsorted. */
-void text__pick_words(struct text *t, const struct text_term *q, struct picks *all);
+void text__pick_words(struct text *t, const struct text_term *q, enum words_of of,
+                      struct picks *all);
 /* Does one step of expanding a query term, which may be a pattern. Returns true if there are more
  * terms. */
 bool text__pick_some(struct text *t, const struct text_term *q, struct text_steps *steps,

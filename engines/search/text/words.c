@@ -136,6 +136,15 @@ bool word_is_ideograph(struct bytes word)
     return word.len >= 3 && wide_kind(word, 0, &len) == IDEOGRAPH && len == word.len;
 }
 
+static bool has_another_word(const struct words *w)
+{
+    UNINITIALIZED struct words rest;
+    struct word word;
+    words_begin(&rest, bytes_view(w->source.data + w->at, w->source.len - w->at),
+                WORDS_OF_QUESTION);
+    return words_next(&rest, &word);
+}
+
 /* Makes a bigram of the ideograph of `len` bytes at w->at and the next one. Returns false if no
  * word begins here. */
 static bool next_ideographs(struct words *w, uint32_t len, struct word *out)
@@ -149,6 +158,7 @@ static bool next_ideographs(struct words *w, uint32_t len, struct word *out)
     w->at += len;
     w->in_run = more;
     if (ends_run && w->of == WORDS_OF_QUESTION) return false;
+    if (ends_run && w->of == WORDS_OF_PHRASE && !has_another_word(w)) return false;
     if (more) len += second;
     out->text = bytes_view(w->folded, word_fold(bytes_view(s.data + at, len), w->folded));
     out->at = (uint32_t)at;

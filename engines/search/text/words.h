@@ -16,8 +16,9 @@ struct word {
 };
 /* Chinese and Japanese are written without spaces, so each pair of adjacent characters is a word.
  * In a document, the last character of such a run is also a word of its own. In a query, only an
- * isolated character is, and it matches all words that begin with it. */
-enum words_of { WORDS_OF_DOCUMENT, WORDS_OF_QUESTION };
+ * isolated character is, and it matches all words that begin with it. A phrase also has the last
+ * character of a run if a word follows, because in the document it stands between the two. */
+enum words_of { WORDS_OF_DOCUMENT, WORDS_OF_QUESTION, WORDS_OF_PHRASE };
 struct words {
     struct bytes source; /* The text to split. At most 4 GiB of it are read. */
     size_t at;

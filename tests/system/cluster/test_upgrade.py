@@ -9,6 +9,7 @@ import pytest
 
 from moonlib.across import apart
 from moonlib.cluster import soon, start_cluster
+from moonlib.copies import move_slots
 from moonlib.definitions import all_agree, library, moonctl
 from moonlib.groups import ask, groups_of, in_sync, set_mode
 from moonlib.released import LEVEL_1, LEVEL_2, LEVEL_3, PREVIOUS, released_binary
@@ -98,6 +99,18 @@ def test_no_request_logs_a_record_that_a_replica_of_the_previous_release_cannot_
         assert "upgrade finish" in new.error("ACL", "SETROLE", "reader", "+get")
         for group in groups:
             in_sync(group)
+
+
+@pytest.mark.full
+@pytest.mark.timeout(1800)
+def test_both_releases_count_the_same_words_of_a_query():
+    with start_cluster(primaries=1, binary=released_binary(PREVIOUS), args=["--cluster-mode", "proxy"]) as cluster:
+        old, new = cluster.nodes[0], cluster.add(binary=None)
+        move_slots(old, new, 0, 8000)
+        old.call("FT.CREATE", "idx", "SCHEMA", "t", "TEXT")
+        old.client().pipeline([("HSET", key, "t", "red SKU-12 lamp") for key in "ab"])
+        for words in [("lamp", "FILTER", "@t:red", "FILTER", "@t:(sku 12)"), ("lamp|$p*", "PARAMS", 2, "p", "SKU-12"), ("lamp|red.w'la*'",)]:
+            assert [node.call("FT.SEARCH", "idx", *words)[0] for node in (new, old)] == [2, 2], words
 
 
 @pytest.mark.full

@@ -58,7 +58,16 @@ def test_punctuation_inside_a_word_is_no_operator(c, dialect):
                         "SKU-$n": "a", "SKU-77|SKU-5": "bc", "state-of-the-art": "c", "order SKU-5": "c", "@t:example.com": "a",
                         "-example.com": "c", "left,order": "a"}.items():
         assert found(c, query, "PARAMS", 2, "n", 1234, "DIALECT", dialect) == list(keys), query
+    for typed, keys in {"SKU-12": "a", "order SKU-12": "a", "SKU-": "abc", "state-of-the-ar": "c", "example.co": "a", "PO-77": "", "-": ""}.items():
+        assert found(c, "@t:$p*", "PARAMS", 2, "p", typed, "DIALECT", dialect) == list(keys), typed
     assert found(c, "order SKU-1234 left", "SLOP", 1, "DIALECT", dialect) == ["a"]
+
+
+def test_a_phrase_goes_on_after_words_without_spaces(c):
+    c.call("FT.CREATE", "i", "SCHEMA", "t", "TEXT")
+    c.pipeline([("HSET", "a", "t", "北京-上海 苹果-15"), ("HSET", "b", "t", "上海-北京 苹果 手机 15")])
+    for query, keys in {"北京-上海": "a", '"上海 北京"': "b", "苹果-15": "a", '"苹果 手机 15"': "b", '"北京"': "ab", "北京 上海": "ab"}.items():
+        assert found(c, query) == list(keys), query
 
 
 def test_a_parameter_may_be_escaped(c):
@@ -106,6 +115,9 @@ def test_filter_restricts_every_ranking_except_in_the_form_of_redis(c):
                     ("FT.SEARCH", "i", "*=>[KNN 5 @v $q]", "SPARSE", "@s", "$s", *only, *params)]:
         assert keys(*command) == ["mine"], command
     assert len(keys(*hybrid, "FILTER", "@owner:{ann}", *params)) == 3
+    assert keys("FT.SEARCH", "i", "salary", "FILTER", "@t:it") == keys(*mixed, "FILTER", "@t:it", *params) == [], "a stop word matches nothing"
+    with pytest.raises(ReplyError, match="Syntax error"):
+        c.call(*mixed, "FILTER", "@owner:{ann}", "FILTER", "@kind:{y}) | (@kind:{x}", *params)
 
 
 def test_a_search_sorts_by_several_fields(c):
