@@ -2,6 +2,7 @@
 import contextlib
 import random
 import threading
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -9,7 +10,7 @@ from moonlib.cluster import soon, start_cluster
 from moonlib.groups import groups_of, in_sync, serving, set_mode
 from moonlib.resp import Disconnected, ReplyError, encode
 from moonlib.server import start_moon
-from moonlib.together import let_pass, together, until
+from moonlib.together import let_pass, until
 from moonlib.workspaces import Workspace
 
 PROXY = ["--cluster-mode", "proxy"]
@@ -197,7 +198,10 @@ def test_jobs_with_short_leases_are_done_once_through_failovers(jobs, failovers)
             except BaseException:
                 failed.set()
                 raise
-        together(fail_over, *[lambda seed=seed: work(seed) for seed in range(4)])
+        with ThreadPoolExecutor(4) as threads:
+            workers = threads.map(work, range(4))
+            fail_over()  # A node dies with the thread that has started it, so this must be the test's own.
+            list(workers)
         reader = in_sync(groups[0])[0]
         assert [set(reader.call("MGET", *(f"{{{tag}}}{n}" for n in range(jobs)))) for tag in "ab"] == [{b"-1"}, {b"1"}]
         assert len(set(counted)) == len(counted)
