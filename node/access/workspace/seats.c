@@ -13,13 +13,17 @@ static void leave_seat(struct conn *c)
     c->module[CONN_MODULE(seat)] = NULL;
 }
 
-/* When the node is nearly out of connections, a workspace that has half of maxclients gets no
- * more. */
-static bool has_too_many(const struct workspace *ws)
+static bool has_too_many(const struct workspace *ws, int64_t in_use)
 {
     int64_t most = config.maxclients;
-    return ws->totals->connections >= (most + 1) / 2 &&
-           (int64_t)node.clients > most - (most + 4) / 5;
+    return ws->totals->connections >= (most + 1) / 2 && in_use > most - (most + 4) / 5;
+}
+
+bool workspace_has_too_many(const struct conn *c, int64_t in_use)
+{
+    const struct workspace *ws =
+        workspace_is_bound(c) ? workspace_find(&c->worker->shard, workspace_scope(c)) : NULL;
+    return ws != NULL && has_too_many(ws, in_use);
 }
 
 const char *workspace_take_seat(struct conn *c, struct bytes scope)
@@ -31,7 +35,7 @@ const char *workspace_take_seat(struct conn *c, struct bytes scope)
     if (c->flags & (CONN_UNIX | CONN_PEER)) return NULL;
     const struct workspace *ws = workspace_find(&c->worker->shard, scope);
     if (ws == NULL) return NULL;
-    if (has_too_many(ws)) {
+    if (has_too_many(ws, (int64_t)node.clients)) {
         /* The pipeline behind a refused WS AUTH would run outside the workspace. */
         conn_close_after_reply(c);
         return "ERR max number of clients reached: this workspace has half of maxclients";

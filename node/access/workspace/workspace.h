@@ -17,6 +17,8 @@ struct bytes workspace_scope(const struct conn *c);
 /* Counts c as a connection of this workspace from now on, or of none if the prefix is empty. Returns NULL, or
  * the error that refuses it. */
 MUST_CHECK const char *workspace_take_seat(struct conn *c, struct bytes scope);
+/* True if `in_use` is nearly maxclients, and c's workspace has half of maxclients. It then gets no more. */
+bool workspace_has_too_many(const struct conn *c, int64_t in_use);
 
 /* Binds c to a workspace until it closes. Returns NULL, or the error text. */
 const char *workspace_bind(struct conn *c, struct bytes scope);

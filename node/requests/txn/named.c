@@ -5,6 +5,7 @@
 
 #include "engines/txn/draft.h"
 #include "node/access/acl/acl.h"
+#include "node/access/workspace/workspace.h"
 #include "node/operator/config/config.h"
 #include "node/requests/inner/inner.h"
 #include "node/requests/txn/txn.h"
@@ -119,7 +120,7 @@ static void heard(struct inner *i), closed(struct inner *i);
 const char *named__begin(struct conn *c, bool read_committed, struct stream_id *key_out)
 {
     struct all_named *all = named__of(c->worker);
-    if (open_count >= config.maxclients)
+    if (open_count >= config.maxclients || workspace_has_too_many(c, open_count + 1))
         return "ERR too many open transactions: end them with TXN COMMIT or ABORT, or raise "
                "maxclients";
     struct named *t = mem_alloc(MEM_CONN, sizeof *t);

@@ -106,6 +106,13 @@ def test_only_its_user_and_workspace_can_use_an_id():
         begin(a)  # The node must stop with it open.
 
 
+def test_a_workspace_that_forgets_its_transactions_leaves_some_for_others():
+    with start_moon(args=["--maxclients", "100"]) as node:
+        careless, other = (Workspace(node).client() for _ in range(2))
+        assert "too many open transactions" in str(careless.pipeline([("TXN", "BEGIN", "WITHID")] * 101)[-1])
+        assert code(other, "TXN", "COMMIT", begin(other)) == "+OK"
+
+
 def test_at_any_member_and_after_its_idle_time():
     with start_cluster(primaries=2, replicas=1, shards=2, args=[*PROXY, "--txn-idle-timeout", 5]) as cluster:
         for turn, first in enumerate(cluster.nodes):
