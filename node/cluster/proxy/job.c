@@ -481,7 +481,7 @@ void fragment__answered(struct fragment *f)
         (f->job->flags & JOB_IN_TXN ? finish : retry)(f);
         return;
     }
-    /* Its peer takes memory there for as long as the client is connected. */
+    /* Only a member of 0.3 says this. The peer takes memory there for as long as the client is connected. */
     if (unlikely(reply_is(&f->reply, "-" RESEND_SEAT_ERROR))) {
         set_error(f, "OOM", "has no memory for more connections of this workspace. Close some");
         if (f->job->client->conn != NULL) conn_close_after_reply(f->job->client->conn);
