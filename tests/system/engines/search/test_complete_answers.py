@@ -162,5 +162,5 @@ def test_a_parameter_stands_in_every_pattern(c, query, value):
     assert keys(c, query, "PARAMS", 2, "p", value) == ["a"]
     assert "No such parameter" in refusal(c, "FT.SEARCH", "i", query)
     if "w'" not in query:
-        for text in "*", "?", "xyz|meadow", "ea\\d\\o\\w\\":
+        for text in "*", "?", "xyz|meadow", "\\*e\\?d\\|ow\\":
             assert keys(c, query, "PARAMS", 2, "p", text) == []
