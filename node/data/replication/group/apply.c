@@ -297,6 +297,15 @@ static bool goes_alone(const struct flow_group *g)
     return g->first.slot == JOURNAL_SLOT_ALL && (g->first.engine != 0 || g->first.opcode != OP_TX);
 }
 
+/* A repair leaves out the records of its slots, but applies the ticks of change capture. So a marker
+ * follows each tick, or a reader would take the WAL up to the next one for all of its changes. */
+static void mark_if_copying(struct flow_worker *fw)
+{
+    if (!flows.loading) return;
+    flow__log_position(fw);
+    fw->moved = true;
+}
+
 static void stand(uint32_t shard, uint32_t flow, const struct flow_group *g)
 {
     struct reader *r = &appliers[shard].readers[flow];
@@ -466,6 +475,7 @@ static bool apply_batch(struct flow_worker *fw, uint32_t flow)
     for (uint32_t i = 0; i < count && db_grown_bytes(s->ks) < grown_max && !awaits_freeing(s); i++)
         apply_alone(fw, flow, &groups[i]);
     shard_tx_end(s);
+    if (goes_alone(&groups[0])) mark_if_copying(fw);
     return true;
 }
 
@@ -609,6 +619,7 @@ static void end_held(const struct held *h)
     EACH_SHARD (i, h->has_begun ? h->shards : 0) {
         shard_tx_end(&node.workers[i]->shard);
         flow__worker(i)->applying = false;
+        mark_if_copying(flow__worker(i));
     }
     if (h->divides) divide();
     (void)slab_use(worker_self()->shard.slab);

@@ -572,3 +572,23 @@ def test_a_former_primary_that_sets_its_files_aside_still_has_the_unread_changes
         assert "SET ASIDE" in old.log()
         checkpoint(old)
         assert [event[3][1] for event in new.call("CDC.READ", "*", "@copy", "FORMAT", "RESP")[1:]] == [b"unread"]
+
+
+@pytest.mark.parametrize("shards", [1, 2])
+def test_a_repaired_member_is_not_taken_to_have_the_changes_of_the_slots_that_it_copied(shards):
+    """The former primary has a write of the key that its successor lacks. So its WAL gets the successor's ticks, but not the writes between them."""
+    with apart_cluster(1, 1, spares=1, args=["--appendonly", "yes", "--shards", str(shards)]) as cluster:
+        set_mode(cluster.groups[0], "sync")
+        old, new = in_sync(cluster.groups[0])
+        cluster.cut(old, new, *cluster.spares)
+        unanswered = old.client()
+        unanswered.send(encode(["SET", "count", "lost"]))
+        serving([new]).call("CDC.SLOT", "CREATE", "copy", "$", "CLUSTER")
+        for count in range(10):
+            new.call("SET", "count", count)
+            let_pass(0.05, "a tick follows each write")
+        cluster.net.heal()
+        in_sync([old, new])
+        assert ", 1 slots are copied" in new.log()
+        fail_over([old, new])
+        assert [int(event[3][2]) for event in old.call("CDC.READ", "*", "@copy", "FORMAT", "RESP")[1:]] == list(range(10))
