@@ -363,12 +363,14 @@ static bool read_definitions(struct archive *a, struct sources *sources)
 }
 
 /* While a group is down the archive's end stands still, so two archivers would name their pieces
- * alike. To replace the other's piece would tear its later ones from their base. */
+ * alike. To replace the other's piece would tear its later ones from their base. The store refuses
+ * that, and this look is for the S3 servers that cannot. */
 static bool is_name_taken(struct archive *a, const char *path)
 {
     bool stands_still = a->named_us == 0 || a->named_us == a->tips.until_us;
     a->named_us = a->tips.until_us;
-    return stands_still && store_get(&a->repository->store, path, &a->file) == CLI_OK;
+    return stands_still && a->repository->store.s3 != NULL &&
+           store_get(&a->repository->store, path, &a->file) == CLI_OK;
 }
 
 static bool write_piece(struct archive *a)
@@ -376,17 +378,18 @@ static bool write_piece(struct archive *a)
     struct store *store = &a->repository->store;
     struct store_name name = piece_name(++a->pieces, a->tips.until_us);
     struct store_path path = store_path("%s/archive/%s", a->name, name.text);
-    if (is_name_taken(a, path.text)) {
-        (void)cli_fail(CLI_FAILED, NULL, "backup run: another process writes to this archive too");
-        return false;
-    }
+    bool is_taken = is_name_taken(a, path.text);
     a->file.len = 0;
     manifest_format(&a->tips, &a->file);
     manifest_take_definitions(&a->defined, &a->tips);
     buf_add_bytes(&a->file, buf_bytes(&a->frames));
     keep_tips(&a->tips);
-    enum cli_exit code = store_put(store, path.text, buf_bytes(&a->file));
-    if (code != CLI_OK) (void)store_fail(store, code, "backup run");
+    enum cli_exit code =
+        is_taken ? CLI_REFUSED : store_put_new(store, path.text, buf_bytes(&a->file));
+    if (code == CLI_REFUSED)
+        (void)cli_fail(CLI_FAILED, NULL, "backup run: another process writes to this archive too");
+    else if (code != CLI_OK)
+        (void)store_fail(store, code, "backup run");
     return code == CLI_OK;
 }
 

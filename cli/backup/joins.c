@@ -12,6 +12,8 @@
 #define PAUSE_S_MAX 30.0
 /* Wait this long before reporting a gap. A node that only restarts is back by then, and closes it. */
 #define GAP_PATIENCE_S 10.0
+/* Once the archive has gone on for this long after a join, some process has had that patience. */
+#define GAP_RECALL_US INT64_C(600000000)
 
 struct join {
     struct wanted who;
@@ -135,10 +137,10 @@ void joins_begin(struct joins *j, const struct archive *a, const struct peer *no
 
 /* ---- Adding it to the archive */
 
-static void note_gap(struct joins *j, const struct archive *a, const struct group_copy *p)
+/* `whole_us` is the archive's end when the part joined. */
+static void note_gap(struct joins *j, int64_t whole_us, const struct group_copy *p)
 {
-    int64_t whole_us = a->tips.until_us > j->covered_us ? a->tips.until_us : j->covered_us;
-    const struct gap g = {.from_us = whole_us + 1,
+    const struct gap g = {.from_us = (whole_us > j->covered_us ? whole_us : j->covered_us) + 1,
                           .until_us = part_time_of(p, p->from_us),
                           .slots = owners_owned(owners_line(&p->slots, p->from_us)),
                           .since_s = cli_now_s()};
@@ -159,7 +161,7 @@ static void add_base(struct joins *j, struct join *n, struct archive *a)
     manifest_init(&base);
     enum cli_exit code = backup_get_base(store, a->name, n->base, &base);
     if (code == CLI_OK) {
-        note_gap(j, a, manifest_part(&base, 0));
+        note_gap(j, a->tips.until_us, manifest_part(&base, 0));
         archive_join(a, &base);
     } else {
         (void)store_fail(store, code, "backup run");
@@ -194,6 +196,33 @@ void gap_report(struct sources *sources, int64_t from_us, int64_t until_us)
     fprintf(stderr, "THE ARCHIVE HAS A GAP: moments between %s and %s may not be restorable\n",
             time_text_of(from_us).text, time_text_of(until_us).text);
     sources_note_event(sources, "GAP");
+}
+
+/* Returns the last end of the archive before that time. */
+static int64_t end_before(const struct backup *b, int64_t time_us)
+{
+    int64_t end_us = b->until_us, us;
+    EACH_IN (const struct store_name, n, &b->pieces) {
+        if (piece_parse_name(n, &(uint64_t){0}, &us) && us < time_us && us > end_us) end_us = us;
+    }
+    return end_us;
+}
+
+void joins_recall_gaps(struct joins *j, const struct archive *a)
+{
+    const struct backup *b = repository_newest(a->repository);
+    struct manifest base;
+    manifest_init(&base);
+    for (size_t i = COUNT_IN(struct group_copy, &a->tips.parts);
+         i > manifest_own_parts(&a->tips);) {
+        const char *name = manifest_part(&a->tips, --i)->base;
+        if (backup_get_base(&a->repository->store, a->name, name, &base) != CLI_OK) continue;
+        const struct group_copy *p = manifest_part(&base, 0);
+        int64_t copied_us = part_time_of(p, p->until_us);
+        if (end_before(b, a->tips.until_us) > copied_us + GAP_RECALL_US) break;
+        note_gap(j, end_before(b, copied_us), p);
+    }
+    manifest_free(&base);
 }
 
 /* Moves the gap's start past the parts that have its slots then. */

@@ -24,6 +24,9 @@ void joins_begin(struct joins *j, const struct archive *a, const struct peer *no
 /* Adds the finished bases to the archive. Returns false if a child has failed. With `waits` it
  * first lets all children finish. */
 bool joins_collect(struct joins *j, struct archive *a, bool waits);
+/* Finds the gaps of recent joins in an archive that was just resumed. An earlier process may have ended
+ * before it reported them. */
+void joins_recall_gaps(struct joins *j, const struct archive *a);
 /* Call this after each round that did not fail. It forgets the joins that are over, and reports the
  * gaps that they have left. */
 void joins_settle(struct joins *j, const struct archive *a, struct sources *sources, bool is_last);

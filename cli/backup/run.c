@@ -297,6 +297,8 @@ static enum cli_exit resume(struct runner *r)
 {
     enum cli_exit code = archive_resume(&r->archive);
     if (code == CLI_OK && strcmp(r->archive.name, r->joins.backup) != 0) joins_stop(&r->joins);
+    if (code == CLI_OK && r->archive.name[0] != 0 && !joins_await_former(&r->joins))
+        joins_recall_gaps(&r->joins, &r->archive);
     return code;
 }
 

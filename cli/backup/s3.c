@@ -35,7 +35,8 @@ struct s3 {
     CURL *curl;
     struct credentials credentials;
     double renewed_s;
-    bool has_answered, lacks_remove_many;
+    bool has_answered, lacks_remove_many, lacks_put_new;
+    bool puts_new; /* The present request must not replace a file. */
     /* Whether the last answer had the header ETag, with which S3 confirms that it has stored a file;
      * and whether any has. Some simple servers never send it. */
     bool has_etag, sends_etags;
@@ -187,6 +188,7 @@ static struct curl_slist *headers_of(const struct s3 *s3, const char *method, st
         base64_encode(&line, bytes_view(&crc, sizeof crc));
         buf_add_byte(&line, 0);
     }
+    if (s3->puts_new) buf_addf(&line, "If-None-Match: *%c", 0);
     if (s3->credentials.token[0] != 0)
         buf_addf(&line, "x-amz-security-token: %s%c", s3->credentials.token, 0);
     struct curl_slist *list = NULL;
@@ -261,6 +263,7 @@ struct request {
     struct bytes prefix;
     struct buf *names, *token;
     bool may_pass; /* The request failed, but a retry may succeed. */
+    long status;   /* Of the last answer. */
 };
 
 static bool is_one_of(const char *code, const char *list)
@@ -303,6 +306,7 @@ static enum cli_exit judge_error(struct store *s, struct request *r, long status
         r->may_pass = renew_credentials(s->s3) || (has_expired && s->s3->credentials.may_change);
         return CLI_AUTH;
     }
+    if (status == 412) return CLI_REFUSED;
     if (status == 404 && r->names == NULL && strcmp(e->code, "NoSuchKey") == 0)
         return CLI_NOT_FOUND;
     r->may_pass =
@@ -354,6 +358,7 @@ static enum cli_exit try_once(struct store *s, struct request *r)
                         result != CURLE_SSL_CONNECT_ERROR &&
                         (result != CURLE_OPERATION_TIMEDOUT || status != 0);
     r->may_pass = false;
+    r->status = status;
     if (result == CURLE_OK) return judge_answer(s, r, status);
     snprintf(s->why, sizeof s->why, "%s %s/%.500s: %s", r->method, s->root, r->path, s3->error);
     s->next_step = "Check the network and --s3-endpoint.";
@@ -391,6 +396,30 @@ enum cli_exit s3_request(struct store *s, const char *method, const char *path, 
                                           .path = path,
                                           .body = body,
                                           .reply = reply_out != NULL ? reply_out : &s->s3->reply});
+}
+
+/* A repeated request may meet its own file. A server that knows no conditions refuses the header. */
+enum cli_exit s3_put_new(struct store *s, const char *path, struct bytes body)
+{
+    struct s3 *s3 = s->s3;
+    struct request r = {.method = "PUT", .path = path, .body = body, .reply = &s3->reply};
+    if (s3->lacks_put_new) return s3_request(s, "PUT", path, body, NULL);
+    begin_url(s);
+    add_key(s, path);
+    s3->puts_new = true;
+    enum cli_exit code = send_request(s, &r);
+    s3->puts_new = false;
+    if (code == CLI_REFUSED) {
+        struct buf found = {.tag = MEM_CONN};
+        if (s3_request(s, "GET", path, BYTES_LIT(""), &found) == CLI_OK &&
+            bytes_equal(buf_bytes(&found), body))
+            code = CLI_OK;
+        buf_free(&found);
+    } else if (code == CLI_FAILED && (r.status == 501 || r.status == 400) && !r.may_pass) {
+        code = s3_request(s, "PUT", path, body, NULL);
+        s3->lacks_put_new = code == CLI_OK;
+    }
+    return code;
 }
 
 bool s3_remove_many(struct store *s, const char *folder, const struct store_name *names,

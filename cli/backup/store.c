@@ -11,6 +11,8 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "shard/base/rng.h"
+
 struct store_path store_path(const char *fmt, ...)
 {
     struct store_path p;
@@ -119,18 +121,42 @@ static bool write_all(int fd, struct bytes data)
     return true;
 }
 
-enum cli_exit store_put(struct store *s, const char *path, struct bytes data)
+/* Some file systems have no hard links. There a look must do. */
+static bool rename_unless_taken(const char *from, const char *to)
 {
-    if (s->s3 != NULL) return s3_request(s, "PUT", path, data, NULL);
-    struct file_path file = file_of(s, path), fresh = file_of(s, store_path("%s.tmp", path).text);
+    if (link(from, to) == 0) return unlink(from) == 0;
+    if (errno != EEXIST && access(to, F_OK) != 0) return rename(from, to) == 0;
+    errno = EEXIST;
+    return false;
+}
+
+static enum cli_exit put_file(struct store *s, const char *path, struct bytes data, bool replaces)
+{
+    uint32_t own = 0; /* Rivals for one name write to different files. 0 is not printed. */
+    if (!replaces) rng_secret(&own, sizeof own);
+    struct file_path file = file_of(s, path),
+                     fresh = file_of(s, store_path("%s%.0u.tmp", path, own).text);
     make_folders_of(file);
     int fd = open(fresh.text, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0640);
     bool ok = fd >= 0 && write_all(fd, data) && (s->is_temporary || fdatasync(fd) == 0) &&
-              rename(fresh.text, file.text) == 0 && (s->is_temporary || sync_folder_of(file));
+              (replaces ? rename(fresh.text, file.text) == 0
+                        : rename_unless_taken(fresh.text, file.text)) &&
+              (s->is_temporary || sync_folder_of(file));
+    enum cli_exit code = ok ? CLI_OK : !replaces && errno == EEXIST ? CLI_REFUSED : CLI_FAILED;
     if (!ok) (void)fail(s, "write", file.text);
     if (fd >= 0) (void)close(fd);
     if (!ok) (void)unlink(fresh.text);
-    return ok ? CLI_OK : CLI_FAILED;
+    return code;
+}
+
+enum cli_exit store_put(struct store *s, const char *path, struct bytes data)
+{
+    return s->s3 != NULL ? s3_request(s, "PUT", path, data, NULL) : put_file(s, path, data, true);
+}
+
+enum cli_exit store_put_new(struct store *s, const char *path, struct bytes data)
+{
+    return s->s3 != NULL ? s3_put_new(s, path, data) : put_file(s, path, data, false);
 }
 
 enum cli_exit store_get(struct store *s, const char *path, struct buf *out)

@@ -45,6 +45,9 @@ struct store_path store_step_up(struct store *s);
 /* In the following functions, paths are relative to the root, and CLI_NOT_FOUND means that there is
  * no such file. */
 enum cli_exit store_put(struct store *s, const char *path, struct bytes data);
+/* The same, but returns CLI_REFUSED if the file exists. An S3 server that ignores If-None-Match
+ * replaces it. */
+enum cli_exit store_put_new(struct store *s, const char *path, struct bytes data);
 /* Reads the file, replacing the contents of *out. */
 enum cli_exit store_get(struct store *s, const char *path, struct buf *out);
 enum cli_exit store_remove(struct store *s, const char *path); /* The file need not exist. */
@@ -74,6 +77,7 @@ enum cli_exit s3_open(struct store *s);
 void s3_close(struct store *s);
 enum cli_exit s3_request(struct store *s, const char *method, const char *path, struct bytes body,
                          struct buf *reply_out);
+enum cli_exit s3_put_new(struct store *s, const char *path, struct bytes body);
 enum cli_exit s3_list(struct store *s, const char *folder, struct buf *out);
 #define S3_REMOVE_MAX 1000u
 /* Returns false unless the server has confirmed that it removed them all. Some lack that request. */

@@ -60,12 +60,13 @@ class Handler(http.server.BaseHTTPRequestHandler):
 
 class Bucket(http.server.ThreadingHTTPServer):
     """`fault` is (the number of a request, a key of WAYS). If `key_id` is set, all other access keys count as expired. `before` is called
-    with the method and the key of each request, and may hold it up. Without `removes_many`, the server lacks DeleteObjects."""
+    with the method and the key of each request, and may hold it up. Without `removes_many`, the server lacks DeleteObjects, and without
+    `has_conditions` If-None-Match."""
 
     def __init__(self, page=1000):
         super().__init__(("127.0.0.1", 0), Handler)
         self.objects, self.requests, self.page, self.fault, self.key_id, self.lock = {}, [], page, None, None, threading.Lock()
-        self.before, self.removes_many = lambda method, key: None, True
+        self.before, self.removes_many, self.has_conditions = lambda method, key: None, True, True
         self.endpoint = {"AWS_ENDPOINT_URL": f"http://127.0.0.1:{self.server_port}"}
         self.env = {**self.endpoint, "AWS_ACCESS_KEY_ID": "id", "AWS_SECRET_ACCESS_KEY": "secret"}
         threading.Thread(target=self.serve_forever, args=(0.01,), daemon=True).start()
@@ -107,6 +108,10 @@ class Bucket(http.server.ThreadingHTTPServer):
                     acts, status, body = False, 501, error("NotImplemented")
                 elif len(gone) > 1000 or headers["Content-MD5"] != base64.b64encode(hashlib.md5(sent).digest()).decode():
                     acts, status, body = False, 400, error("InvalidRequest")
+            elif "If-None-Match" in headers and not self.has_conditions:
+                acts, status, body = False, 501, error("NotImplemented")
+            elif "If-None-Match" in headers and key in self.objects:
+                acts, status, body = False, 412, error("PreconditionFailed")
             if self.key_id is not None and f"={self.key_id}/" not in headers["Authorization"]:
                 acts, status, body = False, 400, error("ExpiredToken")
             if self.fault is not None and self.fault[0] == len(self.requests):

@@ -21,7 +21,7 @@ from moonlib.together import let_pass
 from system.cli.backup.test_archive import running, value_at
 from system.cli.backup.test_archive_faults import KEYS, Ledger
 from system.cli.backup.test_chores import URL, Gate, archive, backups, restored, run_backups
-from system.cli.backup.test_restore import await_archive, create, listed, restore
+from system.cli.backup.test_restore import age, await_archive, create, listed, restore
 from system.node.cluster.across.test_faults import Bank
 from system.node.data.cdc.test_cdc_cluster import checkpoint
 
@@ -550,6 +550,52 @@ def test_a_moment_in_a_gap_is_refused_until_a_later_backup_has_it(tmp_path):
         hand_over(third)
         create(url, serving([third]), "--from-primaries")
         assert value_at(url, target, "--at", moment) == b"in the gap"
+
+
+def test_a_gap_is_reported_though_the_process_that_met_it_was_killed(tmp_path):
+    """The first process waits for the former primary, which may still have those moments."""
+    url = tmp_path / "b"
+    with start_cluster(1, 2, **PATIENT) as cluster:
+        set_mode(cluster.nodes, "sync")
+        first, second, _ = in_sync(cluster.nodes)
+        with running(tmp_path, second) as run:
+            await_rounds(url)
+            assert run.stop() == 0
+        hand_over(second)
+        in_sync(cluster.nodes)
+        write([second], "in the gap")
+        checkpoint(second)
+        first.kill()
+        with running(tmp_path, second) as run:
+            await_archive(url, now())
+        assert "GAP" not in run.said()
+        with running(tmp_path, second) as run:
+            soon(lambda: age(second, "backup_archive_gap_age_seconds") >= 0)
+
+
+def test_a_piece_of_another_archiver_is_not_replaced(tmp_path):
+    """The other one stores its piece while this one's is on its way."""
+    taken = []
+
+    def take_name(method, key):
+        if method == "PUT" and "/archive/" in key and not taken:
+            bucket.objects[key] = b"of the other"
+            taken.append(key)
+    with Bucket() as bucket, start_moon(**OPTIONS) as node, run_backups(tmp_path, bucket, node, "--every", "1d") as run:
+        soon(lambda: backups(bucket))
+        bucket.before = take_name
+        call(node, "SET", "k", "second")
+        soon(lambda: "another process writes to this archive" in run.said())
+        assert bucket.objects[taken[0]] == b"of the other"
+
+
+def test_a_bucket_that_knows_no_conditions_takes_the_archive(tmp_path):
+    with Bucket() as bucket, start_moon(**OPTIONS) as node:
+        bucket.has_conditions = False
+        with run_backups(tmp_path, bucket, node, "--every", "1d") as run:
+            soon(lambda: backups(bucket))
+            archive(bucket, node, b"archived")
+            assert run.stop() == 0 and "moonctl:" not in run.said()
 
 
 @pytest.mark.full
