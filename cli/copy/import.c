@@ -619,6 +619,24 @@ static void make_user(struct import *im, struct target *login)
     printf("the source has the new user %s, for this standby\n", name);
 }
 
+/* Without a WAL nothing can be set aside, so each new copy would discard the only whole one. */
+static enum cli_exit check_target_wal(struct peer *target)
+{
+    struct members list = members_read(target, false);
+    enum cli_exit code = CLI_OK;
+    EACH_MEMBER (m, &list) {
+        if (code == CLI_OK && !m->failed &&
+            bytes_is(
+                fields_text(PEER_TRY(member_peer(m), "INFO", "persistence")->text, "aof_enabled"),
+                "0"))
+            code = cli_fail(CLI_REFUSED, "Set `appendonly yes` there.",
+                            "cluster set: a standby needs a WAL to keep its copy, and %s has none",
+                            m->address);
+    }
+    members_free(&list);
+    return code;
+}
+
 enum cli_exit import_prepare_job(struct target *source, const struct peer *target,
                                  bool replaces_live, bool yes, bool dry_run)
 {
@@ -631,7 +649,9 @@ enum cli_exit import_prepare_job(struct target *source, const struct peer *targe
     a->words[1] = source->url;
     a->yes = yes;
     a->dry_run = dry_run;
-    enum cli_exit code = peer_connect(&im->target) ? examine(a) : peer_check(&im->target);
+    enum cli_exit code =
+        peer_connect(&im->target) ? check_target_wal(&im->target) : peer_check(&im->target);
+    if (code == CLI_OK) code = examine(a);
     if (code == CLI_OK && !dry_run) (void)has_job(&im->target, &im->to);
     if (code == CLI_OK && !dry_run && !im->resumes) code = make_standby(im);
     *source = im->source.target;

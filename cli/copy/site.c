@@ -106,6 +106,18 @@ void site_copy_backup_job(struct peer *source, const struct peer *target)
     peer_close(&to);
 }
 
+/* A backup of an incomplete copy would be the newest, which a restore takes and a prune keeps. */
+static void end_inherited_backups(struct peer *p, struct buf *said)
+{
+    struct bytes job = PEER_TRY(p, "SITE", "JOB", "backup")->text;
+    if (fields_number(job, JOB_INHERITED) == 0 || !SITE_CHANGE(p, said, "JOB", "backup", ""))
+        return;
+    buf_addf(said,
+             "WARNING: so it has not taken over the backups in %.*s, and makes none. Once its keys "
+             "are whole, declare them with `moonctl cluster set --backup`\n",
+             BYTES_ARG(fields_text(job, "url")));
+}
+
 void site_report_missing(const struct peer *like, uint64_t equal_ms, struct buf *said)
 {
     struct sink *s = sink_open(like);
@@ -129,8 +141,10 @@ void site_report_missing(const struct peer *like, uint64_t equal_ms, struct buf 
         buf_addf(said,
                  "WARNING: %u slots were being copied, and are incomplete: %s. Their keys may be "
                  "missing or old. If it had a whole copy before, `moonctl data list DIR` shows "
-                 "that on each primary\n",
+                 "that on each primary: run FLUSHALL, and then `moonctl data restore DIR NAME "
+                 "--merge` on each, before clients connect\n",
                  slot_set_count(&gaps), slot_set_text(&gaps).text);
+    if (slot_set_count(&gaps) > 0) end_inherited_backups(&s->entry, said);
     if (is_standby && is_known)
         buf_addf(said, "writes that the source took in the last %.0f s may be missing\n",
                  lag_s + 1);

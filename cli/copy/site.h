@@ -25,7 +25,8 @@ bool site_names_match(const char *a, const char *b);
 bool site_change(const struct peer *like, const char *const *words, struct buf *said);
 #define SITE_CHANGE(like, said, ...)                                                               \
     site_change(like, (const char *const[]){"SITE", __VA_ARGS__, NULL}, said)
-/* Appends a description of the data that a standby lacks. `equal_ms` is that of its place, or 0. */
+/* Appends a description of the data that a standby lacks. `equal_ms` is that of its place, or 0.
+ * One that is incomplete gives up the backups that it would take over. */
 void site_report_missing(const struct peer *like, uint64_t equal_ms, struct buf *said);
 /* Begins a standby's next epoch, and updates *site. `source` is its source's name, or NULL. */
 bool site_resume(const struct peer *like, struct site *site, const char *source, struct buf *said);

@@ -163,6 +163,27 @@ def test_a_whole_copy_outlasts_a_new_one(tmp_path):
         assert call(second, "KEYS", "*") == [b"old"]
 
 
+def test_an_incomplete_standby_does_not_take_the_backups_over(tmp_path):
+    with start_moon(**OPTIONS) as first, start_moon(**OPTIONS) as second, second.client() as c:
+        call(first, "SET", "k", 1)
+        declare(first, "--backup", tmp_path, *QUICK)
+        declare(second, "--follow", url(first))
+        until(lambda: info(second)["backup_job"] == "dormant")
+        declare(second, "--follow", "off")
+        until(lambda: not job_pids(second))
+        c.call("SITE", "ATTACH", info(second)["site_epoch"])  # As the job does when it begins a new copy.
+        c.pipeline([("SITE", "GAPS", "ADD", b"\xff" * 2048), ("FLUSHALL",)])
+        said = done("import", "cutover", "--force", *at(second))
+        assert "data restore" in said and f"has not taken over the backups in {tmp_path}" in said
+        assert info(second)["backup_job"] == "none" and restored(tmp_path, "k") == b"1"
+
+
+def test_a_standby_needs_a_wal():
+    with start_moon(**OPTIONS) as first, start_moon(appendonly="no") as second:
+        code, _, err = ctl("cluster", "set", "--follow", url(first), *at(second))
+        assert code == 5 and "appendonly yes" in err and call(second, "SET", "k", 1) == b"OK"
+
+
 def test_the_backups_move_with_the_leader(tmp_path):
     with start_cluster(1, 2, **OPTIONS) as cluster, start_moon() as target:
         declare(cluster.nodes[0], "--backup", tmp_path, *QUICK)
