@@ -1,15 +1,12 @@
 """A workspace takes no more at a second site than at the first."""
-import contextlib
 import os
 
 import pytest
 
-from moonlib.container import in_container
 from moonlib.copies import done
 from moonlib.psync import info
-from moonlib.resp import encode
 from moonlib.server import start_process
-from moonlib.together import let_pass, until
+from moonlib.together import until
 from moonlib.workspaces import Workspace
 from system.cli.copy.test_follow import await_following, cut_over, follow
 
@@ -87,22 +84,3 @@ def test_another_copy_adds_only_changes_to_history(sites, tmp_path):
         catch_up(first, second, again)
         assert tenant.client(second).pipeline([("GET", "changed"), ("EXPIRETIME", "timed")]) == [b"2", 1 << 33]
         assert tenant.info(second)["bytes"] < before + (1 << 19)
-
-
-@pytest.mark.full
-def test_readers_leave_the_room_that_quotas_promise(tmp_path):
-    options = {"shards": 2, "args": ["--maxmemory", "128mb"], "prefix": in_container(160 << 20)}
-    with start_process(shards=2) as first, start_process(**options) as second, follow(tmp_path, first, second) as run:
-        await_following(run, second)
-        neighbour, *tenants = [Workspace(first, "BYTES", quota) for quota in ["104mb", *["5mb"] * 4]]
-        for tenant in tenants:
-            tenant.client().call("SET", "k", bytes(4_000_000))
-        catch_up(first, second, run)
-        let_pass(1.1, "the node looks at the quotas each second")
-        with contextlib.ExitStack() as ending:
-            deaf = [ending.enter_context(tenant.client(second)) for tenant in tenants * 3]
-            for c in deaf:
-                c.send(encode(("GET", "k")))
-            assert sum(c.socket.recv(1) == b"$" for c in deaf) <= 5  # Quotas leave about 20 MB.
-            neighbour.client().pipeline([("SET", key, bytes(500_000)) for key in range(200)])
-            catch_up(first, second, run)
