@@ -150,7 +150,9 @@ class TwoSites(Storm):
             for moment, least, most in random.sample(self.moments, 2):
                 code, _, err = until(lambda moment=moment: self.restore(target, moment), RECOVERY_SECONDS, pause=1)
                 if code != 0:
-                    assert any(info(node)["backup_archive_gap_age_seconds"] != "-1" for node in self.first), f"{moment}: {err}"
+                    # The job waits ten seconds for a former primary before it reports a gap.
+                    until(lambda: any(info(node)["backup_archive_gap_age_seconds"] != "-1" for node in self.first), 15, pause=1,
+                          tell=lambda moment=moment, err=err: f"{moment}: {err}")
                     print(f"refused with a listed gap: {moment}: {err}")
                     continue
                 counts = self.counts(target)
