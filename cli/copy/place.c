@@ -10,6 +10,7 @@
 
 #define PLACE_PREFIX "\xff moon part place " /* As in shard/db/reserved.h. */
 #define PLACE_KEY PLACE_PREFIX "{}"
+#define BRIDGE_KEY PLACE_PREFIX "{}+"
 
 enum { IS_PLACE = 'P', IS_RECEIPT = 'R' };
 struct stored_place { /* The cursor, the members, the held events and the batch follow. */
@@ -115,6 +116,21 @@ static void put_receipt(struct sink *s, struct lane *l, uint64_t number,
     while (sink_lane(s, bytes_of(key)) != l && ++l->receipt_tag != 0);
     put(s, l, bytes_of(key), &value);
     buf_free(&value);
+}
+
+/* Each primary replaces its receipt by one for the slots that it has now. A slot that has moved would
+ * have none between two of those writes, so meanwhile one more receipt covers all. It has no ranges
+ * once the number is 0. */
+static bool put_bridge(struct sink *s, uint64_t number)
+{
+    struct lane *l = sink_lane(s, BYTES_LIT(BRIDGE_KEY));
+    struct buf value = {.tag = MEM_CONN};
+    if (s->count == 1 || !await_disks(s, NULL)) return sink_is_ok(s);
+    buf_add(&value, &(struct receipt){IS_RECEIPT, number}, sizeof(struct receipt));
+    if (number != 0) buf_add(&value, (uint16_t[]){0, SLOT_COUNT - 1}, 2 * sizeof(uint16_t));
+    put(s, l, BYTES_LIT(BRIDGE_KEY), &value);
+    buf_free(&value);
+    return await_disks(s, l);
 }
 
 static void send_event(struct sink *s, struct lane *l, uint32_t *db, const struct standby_event *e)
@@ -300,12 +316,13 @@ bool place_recover(struct sink *s, struct place *out)
     if (g.number < out->number) g = (struct progress){.before = g.done};
     slot_set_unite(&g.before, &g.done);
     ok = ok && slot_set_count(&g.before) == SLOT_COUNT && can_finish(s, &batch, &g.done);
-    if (ok && slot_set_count(&g.done) < SLOT_COUNT) apply(s, out, &batch, &g.done, &why);
-    /* Slots may have moved, so each primary gets a receipt for those that it has now. */
+    if (ok && slot_set_count(&g.done) < SLOT_COUNT && put_bridge(s, out->number - 1))
+        apply(s, out, &batch, &g.done, &why);
+    ok = ok && why.len == 0 && put_bridge(s, out->number);
     EACH_LANE (l, s) {
         if (ok && sink_drain(s)) put_receipt(s, l, out->number, NULL);
     }
-    ok = ok && sink_drain(s) && why.len == 0;
+    ok = ok && sink_drain(s) && put_bridge(s, 0);
     buf_free(&batch);
     buf_free(&why);
     return ok;

@@ -138,6 +138,23 @@ def test_a_batch_that_only_some_primaries_have_is_finished_by_the_promotion():
         assert [node.call("DBSIZE") for node in second.primaries] == [1, 1, 1]
 
 
+@pytest.mark.parametrize("giver", [0, 1])
+def test_a_slot_that_has_moved_at_the_standby_keeps_its_receipt(giver):
+    """The first promotion fails when only the slot's former owner has taken its new receipt."""
+    with start_moon(**OPTIONS) as first, start_cluster(2, **OPTIONS) as second:
+        declare(second.nodes[0], "--follow", url(first))
+        declare(second.nodes[0], "--follow", "off")
+        until(lambda: not any(map(job_pids, second.nodes)))
+        taker, slot = second.primaries[1 - giver], (100, 16000)[giver]
+        move_slots(second.primaries[giver], taker, slot, slot)
+        second.wait_ok()
+        first.signal(signal.SIGKILL)
+        taker.call("CONFIG", "SET", "min-replicas-to-write", 1)
+        assert ctl("import", "cutover", "--force", *at(taker))[0] == 1
+        taker.call("CONFIG", "SET", "min-replicas-to-write", 0)
+        assert "WARNING" not in done("import", "cutover", "--force", *at(taker))
+
+
 def test_a_whole_copy_outlasts_a_new_one(tmp_path):
     with start_moon(**OPTIONS) as first, start_moon(folder=tmp_path, **OPTIONS) as second:
         call(first, "SET", "old", 1)
