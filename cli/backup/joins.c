@@ -5,6 +5,7 @@
 #include "cli/backup/chore.h"
 #include "cli/backup/local.h"
 #include "cli/backup/owners.h"
+#include "shard/base/num.h"
 #include "shard/base/time_text.h"
 
 #define CHILDREN_MAX 8u
@@ -24,10 +25,11 @@ struct join {
     /* After a failure, the next child starts after a pause that doubles. */
     double pause_s, due_s;
 };
-/* The time before a joined part begins, in which other parts must have its slots. */
+/* A time in which other parts must have slots of a joined part. */
 struct gap {
     int64_t from_us, until_us;
     struct slot_set slots;
+    char base[BACKUP_NAME_BYTES]; /* Of the joined part. */
     double since_s;
     bool was_reported;
 };
@@ -137,14 +139,37 @@ void joins_begin(struct joins *j, const struct archive *a, const struct peer *no
 
 /* ---- Adding it to the archive */
 
-/* `whole_us` is the archive's end when the part joined. */
-static void note_gap(struct joins *j, int64_t whole_us, const struct group_copy *p)
+static void add_gap(struct joins *j, const struct group_copy *p, struct gap g)
 {
-    const struct gap g = {.from_us = (whole_us > j->covered_us ? whole_us : j->covered_us) + 1,
-                          .until_us = part_time_of(p, p->from_us),
-                          .slots = owners_owned(owners_line(&p->slots, p->from_us)),
-                          .since_s = cli_now_s()};
+    memcpy(g.base, p->base, sizeof g.base);
+    g.since_s = cli_now_s();
     if (slot_set_count(&g.slots) > 0) buf_add(&j->gaps, &g, sizeof g);
+}
+
+/* A base lacks the time before it begins. It also lacks a slot while that was to leave the group and
+ * the node was a replica, even if the move then failed. `whole_us` is the archive's end when it joined. */
+static void note_gaps(struct joins *j, int64_t whole_us, const struct group_copy *p)
+{
+    int64_t from_us = (whole_us > j->covered_us ? whole_us : j->covered_us) + 1, us;
+    add_gap(j, p,
+            (struct gap){.from_us = from_us,
+                         .until_us = part_time_of(p, p->from_us),
+                         .slots = owners_owned(owners_line(&p->slots, p->from_us))});
+    struct slot_set had = {{0}}, before = {{0}};
+    bool was_replica = false;
+    for (struct bytes rest = buf_bytes(&p->slots); rest.len > 0;) {
+        struct bytes line = fields_cut(&rest, '\n');
+        if (!num_parse_i64(fields_cut(&line, ' '), &us)) continue;
+        const struct slot_set owned = owners_owned(line);
+        struct gap g = {.from_us = from_us, .until_us = part_time_of(p, us)};
+        for (size_t i = 0; was_replica && i < COUNT_OF(g.slots.bits); i++)
+            g.slots.bits[i] = owned.bits[i] & had.bits[i] & ~before.bits[i];
+        add_gap(j, p, g);
+        if (g.until_us > from_us) from_us = g.until_us;
+        slot_set_unite(&had, &owned);
+        before = owned;
+        was_replica = bytes_begins(line, "0 ");
+    }
 }
 
 static bool has_joined(const struct join *n, const struct archive *a)
@@ -161,7 +186,7 @@ static void add_base(struct joins *j, struct join *n, struct archive *a)
     manifest_init(&base);
     enum cli_exit code = backup_get_base(store, a->name, n->base, &base);
     if (code == CLI_OK) {
-        note_gap(j, a->tips.until_us, manifest_part(&base, 0));
+        note_gaps(j, a->tips.until_us, manifest_part(&base, 0));
         archive_join(a, &base);
     } else {
         (void)store_fail(store, code, "backup run");
@@ -220,7 +245,7 @@ void joins_recall_gaps(struct joins *j, const struct archive *a)
         const struct group_copy *p = manifest_part(&base, 0);
         int64_t copied_us = part_time_of(p, p->until_us);
         if (end_before(b, a->tips.until_us) > copied_us + GAP_RECALL_US) break;
-        note_gap(j, end_before(b, copied_us), p);
+        note_gaps(j, end_before(b, copied_us), p);
     }
     manifest_free(&base);
 }
@@ -232,7 +257,7 @@ static void narrow(struct gap *g, const struct manifest *tips)
         before_us = g->from_us;
         EACH_IN (const struct group_copy, p, &tips->parts) {
             if (g->from_us < g->until_us && part_covers(p, g->from_us) &&
-                owners_has_some(p, &g->slots))
+                strcmp(p->base, g->base) != 0 && owners_has_some(p, &g->slots))
                 g->from_us = part_time_of(p, p->until_us) + 1;
         }
     }

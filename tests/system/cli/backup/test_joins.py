@@ -573,6 +573,25 @@ def test_a_gap_is_reported_though_the_process_that_met_it_was_killed(tmp_path):
             soon(lambda: age(second, "backup_archive_gap_age_seconds") >= 0)
 
 
+def test_a_move_that_fails_with_its_source_leaves_no_unreported_gap(tmp_path):
+    """The replica does not claim the slot until the move has failed, and the primary's WAL is lost."""
+    url = tmp_path / "b"
+    with start_cluster(2, 1, **PATIENT) as cluster, start_moon() as target:
+        for members in groups_of(cluster):
+            set_mode(members, "sync")
+        (primary, replica), (taker, _) = map(in_sync, groups_of(cluster))
+        with running(tmp_path, taker) as run:
+            await_rounds(url)
+            primary.kill()
+            taker.call("CLUSTER", "MIGRATION", "IMPORT", 7, 7)
+            let_pass(0.3, "the replica hears of the move")
+            moment = now()
+            serving([replica])
+            await_archive(url, now())
+            assert run.stop() == 0
+        assert ctl("restore", url, "--at", moment, "-p", target.port)[0] == 0 or "GAP" in run.said()
+
+
 def test_a_piece_of_another_archiver_is_not_replaced(tmp_path):
     """The other one stores its piece while this one's is on its way."""
     taken = []
