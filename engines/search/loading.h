@@ -18,6 +18,9 @@ void search_set_loading(struct shard *s, bool on);
 
 /* Reports that slots may have stopped being hidden, so their large documents are whole. */
 void search_note_arrival(struct shard *s);
+/* FT.DROPINDEX DD has deleted a key that a migration is copying to this node. That copy may lag, and the
+ * source may keep the key, so no further records may be applied to it. The migration resets this. */
+extern _Atomic bool search_has_deleted_arrivals;
 
 /* Leaves the posting lists out of the snapshot that has just begun, for a reader that cannot use
  * them. */

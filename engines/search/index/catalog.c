@@ -741,16 +741,8 @@ static bool drop_with_keys(struct engine_state *e, struct exec *x, struct index 
     for (size_t at = 0; ok && at < keys.len;) {
         uint32_t len;
         memcpy(&len, keys.data + at, sizeof len);
-        struct bytes name = bytes_view(keys.data + at + sizeof len, len);
-        struct change c;
-        exec_open(x, name, &c);
+        emptying_delete_key(x, bytes_view(keys.data + at + sizeof len, len));
         at += sizeof len + len;
-        if (c.e.record == NULL) {
-            exec_put_back(x, &c);
-            continue;
-        }
-        exec_log(x, &c, OP_DEL, &name, 1);
-        exec_delete(x, &c, NOTIFY_GENERIC, "del");
     }
     buf_free(&keys);
     return ok;

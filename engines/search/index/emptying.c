@@ -1,9 +1,11 @@
 #include "engines/search/index/emptying.h"
 
 #include "engines/search/index/room.h"
+#include "engines/search/loading.h"
 #include "engines/search/records.h"
 #include "engines/search/version.h"
 #include "shard/base/stat.h"
+#include "shard/db/hidden.h"
 #include "shard/exec/engines.h"
 #include "shard/exec/images.h"
 
@@ -22,6 +24,7 @@ struct emptying {
     bool keeps; /* A slice has left out a key that may be a document. */
 };
 
+_Atomic bool search_has_deleted_arrivals;
 static _Atomic uint64_t unfinished_slices;
 /* How many indexes are being emptied, on all shards. No shard counts their documents any more. */
 static _Atomic uint32_t emptyings;
@@ -79,6 +82,19 @@ static void judge(void *judged, struct record *r)
     j->is_wanted = room_try_wants(j->ix, r, &j->ix->emptying->keeps);
 }
 
+void emptying_delete_key(struct exec *x, struct bytes name)
+{
+    struct change c;
+    if (db_is_hidden(x->ks, slot_of_key(name))) search_has_deleted_arrivals = true;
+    exec_open(x, name, &c);
+    if (c.e.record == NULL) {
+        exec_put_back(x, &c);
+        return;
+    }
+    exec_log(x, &c, OP_DEL, &name, 1);
+    exec_delete(x, &c, NOTIFY_GENERIC, "del");
+}
+
 /* Deletes a document's key, unless the key has since been overwritten by a value that the index
  * does not cover. */
 static void delete_doc(struct exec *x, struct index *ix, const struct doc *doc)
@@ -88,15 +104,7 @@ static void delete_doc(struct exec *x, struct index *ix, const struct doc *doc)
     struct judged j = {ix, r != NULL && document_fits(ix->def, r)};
     if (j.is_wanted && ix->def->filter != NULL)
         engine_with_value(ix->host, (struct record *)(uintptr_t)r, judge, &j);
-    if (!j.is_wanted) return;
-    struct change c;
-    exec_open(x, key.name, &c);
-    if (c.e.record == NULL) {
-        exec_put_back(x, &c);
-        return;
-    }
-    exec_log(x, &c, OP_DEL, &key.name, 1);
-    exec_delete(x, &c, NOTIFY_GENERIC, "del");
+    if (j.is_wanted) emptying_delete_key(x, key.name);
 }
 
 /* Returns the first document from `number` on, or NULL. */

@@ -17,5 +17,6 @@ MUST_CHECK bool emptying_finish(struct exec *x, struct index *ix, bool *keeps);
 /* Returns the index whose documents are being deleted in the place of this one, or NULL. */
 struct index *emptying_original(const struct index *ix);
 void emptying_end(struct index *ix); /* Does nothing if the index is not being emptied. */
+void emptying_delete_key(struct exec *x, struct bytes name);
 
 #endif

@@ -4,6 +4,7 @@
  * effects, so they reach the replicas. */
 #include "engines/cdc/group.h"
 #include "engines/engines.h"
+#include "engines/search/loading.h"
 #include "engines/temporal/entry.h"
 #include "engines/temporal/temporal.h"
 #include "node/cluster/member/durability.h"
@@ -204,6 +205,8 @@ static void deliver(struct worker *w, void *arg, struct buf *error)
         buf_addf(error, "This node is not the target of that migration");
     } else if (s->map->groups[s->group].mode == TOPO_SYNC_FSYNC && w->shard.journal == NULL) {
         buf_addf(error, DURABILITY_NEEDS_LOG);
+    } else if (atomic_exchange(&search_has_deleted_arrivals, false)) {
+        buf_addf(error, "FT.DROPINDEX has deleted documents of the slots. Move them again");
     } else if (!d->sync) {
         enum rc rc = migration__apply_records(&w->shard, s->state, buf_bytes(&d->records), error);
         if (rc == RC_OK && w->index == 0) checkpoint_imported_bytes += d->records.len;

@@ -3,6 +3,7 @@
  * admitted under older maps have run. */
 #include "node/cluster/migration/migration.h"
 
+#include "engines/search/loading.h"
 #include "engines/temporal/temporal.h"
 #include "node/cluster/migration/migration_priv.h"
 #include "node/core/cluster_hooks.h"
@@ -122,6 +123,7 @@ static void read_migrations(struct migration_worker *s)
             s->state[slot] = frozen ? SLOT_FROZEN : source ? SLOT_STABLE : SLOT_STAGED;
         }
     }
+    if (!imported) search_has_deleted_arrivals = false;
     /* Suspend expiry and eviction during an import: the source's next effect may need any key
      * imported so far. */
     if (imported != s->imports) atomic_fetch_add(&node.shared.key_holds, imported ? UINT32_MAX : 1);

@@ -262,6 +262,17 @@ def test_staged_keys_are_hidden(cluster):
     assert visible_keys(target) == before
 
 
+@pytest.mark.parametrize("count", [1, 2500])
+def test_an_import_goes_no_further_once_a_dropped_index_has_taken_its_documents(cluster, count):
+    target = sides(cluster, 0)[1]
+    target.call("FT.CREATE", "staged", "PREFIX", 1, f"{TAGS[0]}doc", "SCHEMA", "t", "TEXT")
+    soon(lambda: count_in(target, 0) == 0)
+    with stuck_migration(cluster, target) as name:
+        target.call("CLUSTER", "IMPORTSLOTS", name, "EFFECTS", b"".join(unit(40, f"{TAGS[0]}doc{i}", "t", "x") for i in range(count)))
+        assert target.call("FT.DROPINDEX", "staged", "DD") == b"OK"
+        assert "Move them again" in target.error("CLUSTER", "IMPORTSLOTS", name, "EFFECTS", unit(40, f"{TAGS[0]}doc0", "more", "x"))
+
+
 @pytest.mark.full
 def test_a_restarted_target_purges_its_replica_too():
     with start_cluster(primaries=2, shards=1, args=ARGS) as cluster, socket.create_server(("127.0.0.1", 0)) as mute:
