@@ -169,7 +169,7 @@ static void find_in_copies(struct bytes info, struct buf *list)
             "this second site lacks a whole copy of %.0f slots, and is %.0f s behind: see "
             "`moonctl import status`. `moonctl cluster set --follow URL` keeps it following",
             gaps, lag_s);
-    if (is(info, "site_closed", "1"))
+    if (!is_standby && is(info, "site_closed", "1"))
         problems_add(list, "site-closed", SEVERITY_NOTICE,
                      "it refuses writes, because another site has taken over: let it follow that "
                      "site, or send SITE OPEN");

@@ -47,7 +47,7 @@ def test_over_and_back_in_six_commands(tmp_path):
             assert (info(standby)["standby_job"], info(source)["backup_job"]) == ("none", "dormant")
             until(lambda source=source: call(source, "CDC.SLOT", "LIST") == [])
         declare(second, "--follow", url(first), "--yes")
-        assert call(second, "DBSIZE") == 4
+        assert call(second, "DBSIZE") == 4 and "site-closed" not in ctl("health", *at(second))[1]
 
 
 def test_both_jobs_outlast_restarts_and_new_passwords_and_show_no_secret(tmp_path):
