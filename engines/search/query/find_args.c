@@ -71,20 +71,6 @@ static bool read_filter(struct find *f, struct args *a, struct arena *arena, str
            (read_bound(&to, &r->max, &r->below_max) || refuse_bound(why, "upper", to));
 }
 
-bool query_unit(struct bytes name, double *meters)
-{
-    static const struct {
-        const char *name;
-        double meters;
-    } units[] = {{"m", 1}, {"km", 1000}, {"ft", 0.3048}, {"mi", 1609.34}};
-    for (uint32_t i = 0; i < COUNT_OF(units); i++)
-        if (bytes_is(name, units[i].name)) {
-            *meters = units[i].meters;
-            return true;
-        }
-    return false;
-}
-
 static bool read_geofilter(struct find *f, struct args *a, struct arena *arena, struct buf *why)
 {
     double unit;

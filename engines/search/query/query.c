@@ -18,6 +18,7 @@
 #include <math.h>
 
 #include "engines/json/path.h"
+#include "engines/search/query/query_text.h"
 #include "engines/search/text/words.h"
 #include "shard/base/memory/allowance.h"
 #include "shard/base/memory/budget.h"
@@ -86,12 +87,6 @@ static bool refuse_value(struct parser *p, const char *what, struct bytes value,
 
 /* ---- characters */
 
-static bool is_word(uint8_t c)
-{
-    return (c >= '0' && c <= '9') || (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || c == '_' ||
-           c >= 0x80;
-}
-
 /* Returns 0 at the end, which is not a character of any query. */
 static uint8_t peek_at(const struct parser *p, size_t at)
 {
@@ -132,11 +127,6 @@ static bool is_empty_quotes(const struct parser *p)
 {
     return peek(p) == '\'' && peek_at(p, p->at + 1) == '\'' && !is_word(peek_at(p, p->at + 2)) &&
            (p->at == 0 || !is_word(p->data[p->at - 1]));
-}
-
-static bool is_idle_mark(uint8_t c)
-{
-    return c != 0 && strchr("!#&'+,./<=>?^`", c) != NULL;
 }
 
 /* Skips the spaces, control characters and punctuation between words. */
@@ -534,16 +524,6 @@ static bool read_bare_piece(struct parser *p, struct buf *tag)
     return true;
 }
 
-/* In quotes and parameters, a backslash before a letter or a digit is part of the tag. */
-static void add_unescaped(struct buf *tag, struct bytes text)
-{
-    for (size_t i = 0; i < text.len; i++) {
-        uint8_t next = i + 1 < text.len ? text.data[i + 1] : 'a';
-        i += text.data[i] == '\\' && (!is_word(next) || next == '_' || next >= 0x80);
-        buf_add_byte(tag, text.data[i]);
-    }
-}
-
 static bool read_piece(struct parser *p, struct buf *tag)
 {
     struct bytes text;
@@ -801,20 +781,6 @@ static struct node *read_field(struct parser *p)
 }
 
 /* ---- =>{$attribute: value} */
-
-static bool is_ef(struct bytes name)
-{
-    return bytes_is(name, "EF_RUNTIME") || bytes_is(name, "SEARCH_WINDOW_SIZE");
-}
-
-/* True for attributes that tune the vector search strategy. Moon ignores them, and chooses the
- * strategy from the filter. */
-static bool is_hint(struct bytes name)
-{
-    return bytes_is(name, "HYBRID_POLICY") || bytes_is(name, "BATCH_SIZE") ||
-           bytes_is(name, "SHARD_K_RATIO") || bytes_is(name, "USE_SEARCH_HISTORY") ||
-           bytes_is(name, "SEARCH_BUFFER_CAPACITY");
-}
 
 static void set_sound(struct node *n, bool on)
 {
@@ -1225,12 +1191,4 @@ bool query_read(struct query *q, struct bytes text, enum query_syntax syntax, st
     (void)allowance_end();
     q->words = p.words;
     return ok;
-}
-
-void query_escape(struct bytes text, struct buf *out)
-{
-    for (size_t i = 0; i < text.len; i++) {
-        if (!is_word(text.data[i])) buf_add_byte(out, '\\');
-        buf_add_byte(out, text.data[i]);
-    }
 }
