@@ -24,8 +24,7 @@ struct route_rules {
 
 #define ROUTE_TOO_OLD                                                                              \
     "CLUSTERDOWN This cluster was last run by Moon 0.1 or 0.2, which this release cannot run "     \
-    "beside. "                                                                                     \
-    "Start all members with this release, or upgrade node by node to 0.3 first"
+    "beside. Start all members with this release, or upgrade node by node to 0.3 first"
 
 /* Routes a request whose keys hash to slots[0] to slots[count - 1]. `me` is this node's index in
  * the map. */

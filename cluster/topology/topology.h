@@ -122,7 +122,7 @@ struct topo_group {
      * group's data. */
     uint64_t history;
     /* How many of the last promotions have kept every acknowledged write. It is not stored, so a node that
- * has loaded a snapshot may know of fewer. */
+     * has loaded a snapshot may know of fewer. */
     uint32_t lossless;
     struct topo_id primary;
     struct topo_group_member *members; /* Sorted by node id, and includes the primary. */

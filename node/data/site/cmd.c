@@ -513,7 +513,7 @@ static const struct cmd_spec subs[] = {
      .summary = "Returns, declares or ends a job that the site runs by itself.", .syntax = "<BACKUP | STANDBY> [declaration]"},
     {.name = "NOTE", .run_conn = notes_run_note, .arity = 5, ASKS, .summary = "Marks this moment in the changes that a standby reads, and returns facts about the keys.", .syntax = "id <ALWAYS | IF-FACTS> <NONE | SLOTS | KEYS>"},
     {.name = "OPEN", .run_conn = run_plain_change, .arity = 2, ASKS, .summary = "Makes a closed site take writes again.", .syntax = ""},
-    {.name = "PLACE", .run = run_place, .arity = 4, .flags = CMD_WRITE | CMD_ADMIN | CMD_NOSCRIPT | CMD_SKIP_MONITOR, ROW, .keys = {2, 2, 1}, .spread = SPREAD_KEY, .key_flags = KEY_OW | KEY_UPDATE, .proxy = VIA_SLOT,
+    {.name = "PLACE", .run = run_place, .arity = 4, .flags = CMD_WRITE | CMD_ADMIN | CMD_NOSCRIPT | CMD_SKIP_MONITOR, ROW, .keys = {2, 2, 1}, .spread = SPREAD_KEY, .key_flags = KEY_OW | KEY_UPDATE, .proxy = VIA_SLOT, .temporal = HISTORY_NONE,
      .complexity = "O(N), N the size of the value", .summary = "Stores a standby's place in its source's changes, in a hidden key.", .syntax = "key value"},
     {.name = "PLACES", .run = run_places, .arity = 2, .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_NO_MULTI | CMD_NO_VALUE, ROW, .spread = SPREAD_EVERY_CONCAT,
      .complexity = "O(N), N the size of the values", .summary = "Returns the values that SITE PLACE has stored on this node.", .syntax = ""},

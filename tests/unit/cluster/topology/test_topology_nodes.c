@@ -64,7 +64,7 @@ static void test_what_a_node_says_of_itself(void **state)
     unreadable(&w, "a node needs an incarnation", NODE_JOIN, .node = n);
     n = info(1, 1);
     n.level = 0;
-    refuse(&w, "node " N1 " knows feature level 0, the cluster is at 4", NODE_JOIN, .node = n);
+    refuse(&w, "node " N1 " knows feature level 0, the cluster is at 5", NODE_JOIN, .node = n);
     static const char *const odd[] = {"a b", "a,b", "a\nb", "\x7f", "\xc3\xa9"};
     char longer[TOPOLOGY_ADDRESS_BYTES_MAX + 2];
     memset(longer, 'a', sizeof longer);

@@ -344,7 +344,7 @@ static void test_a_later_feature_level(void **state)
     tworld_init_empty(&w);
     ok(&w, CLUSTER_INIT, .cluster_id = {{1}}, .level = TOPOLOGY_LEVEL + 1);
     topo_snapshot(w.t, &b);
-    assert_int_equal(restore(&b, "written at feature level 5, this program knows 4"),
+    assert_int_equal(restore(&b, "written at feature level 6, this program knows 5"),
                      RC_UNSUPPORTED);
     buf_free(&b);
     tworld_free(&w);
