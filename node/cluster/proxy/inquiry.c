@@ -118,10 +118,12 @@ void inquiry__run_ticket(struct call *call)
     if (READ_AS(*base, call->argv[1])) base->serial -= c->commands;
 }
 
+/* A request that has been taken back has none: its client is lost with this node, which may be a replica. */
 struct ticket inquiry__ticket_of(const struct conn *c, bool writes)
 {
     const struct proxy_client *p = proxy__of(c);
-    if (p == NULL || !(writes || p->peer.keeps_reads)) return (struct ticket){0};
+    if (p == NULL || p->peer.coordinates || !(writes || p->peer.keeps_reads))
+        return (struct ticket){0};
     return (struct ticket){p->peer.ticket.channel, p->peer.ticket.serial + c->commands};
 }
 

@@ -246,6 +246,15 @@ def test_a_failover_in_sync_mode_is_only_a_delay(size):
         assert front.call("EXISTS", *jobs) == 0
 
 
+def test_a_node_that_has_handed_over_still_commits_its_clients_scripts(nodes):
+    """The pipeline has gone over the client's channel to its own node, which then numbers all later requests too."""
+    groups, keys = nodes[0], [key for n in range(4) for key in apart(f"handed{n}:")]
+    with in_sync(groups[0])[0].client() as client:
+        client.pipeline([("SET", key, 1) for key in keys[::-1]])
+        failover(groups, None)
+        assert client.call("EVAL", "redis.call('INCR', KEYS[1]) return redis.call('INCR', ARGV[1])", 1, *keys[:2]) == 2
+
+
 READ = "return redis.call('GET', KEYS[1])"
 # What precedes a write of the same key, and the replies.
 BEFORE_A_WRITE = {"MULTI": ([("MULTI",), ("GET", "KEY"), ("EXEC",)], [b"OK", b"QUEUED", [b"old"]]),
