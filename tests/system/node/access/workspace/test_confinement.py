@@ -20,7 +20,7 @@ SEEDS = {"list": "RPUSH @ 1 2", "set": "SADD @ 1 2", "sorted-set": "ZADD @ 1 1 2
          "bf": "BF.ADD @ 1", "cf": "CF.ADD @ 1", "cms": "CMS.INITBYDIM @ 9 2", "topk": "TOPK.RESERVE @ 2", "tdigest": "TDIGEST.CREATE @",
          "timeseries": "TS.ADD @ 1 1 LABELS 1 1",
          "json": "JSON.SET @ $ {\"1\":[1]}", "array": "ARSET @ 1 1 2", "queue": "MQ CREATE @; MQ PUSH @ f v"}
-REFUSED_WITH_KEYS = {"site|digest", "migrate", "backup.apply", "backup.load", "cdc.apply", "pfdebug", "restore-asking", "debug|object", "debug|digest-value"}
+REFUSED_WITH_KEYS = {"site|digest", "site|place", "migrate", "backup.apply", "backup.load", "cdc.apply", "pfdebug", "restore-asking", "debug|object", "debug|digest-value"}
 CHANGES_CONNECTION = ("subscribe", "quit", "reset", "hello", "multi", "select", "client|reply", "client|tracking", "wait", "txn",
                       "himport|prepare")
 BY_CHANCE_OR_CLOCK = ("rand", "spop", "xadd", "xinfo", "memory", "graph.info", "xclaim", "xautoclaim", "vlinks", "vinfo",

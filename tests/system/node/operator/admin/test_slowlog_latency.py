@@ -445,7 +445,7 @@ def test_every_long_iteration_shows_in_the_maximum(moon, client):
 def test_many_short_commands_in_one_iteration_are_a_latency_event(moon):
     with moon.client() as c:
         def stalls():
-            c.pipeline([("EVAL", "for i = 1, 2e5 do end", 0)] * 400)
+            c.pipeline([("EVAL", "for i = 1, 1e6 do end", 0)] * 200)
             return c.call("LATENCY", "HISTORY", "event-loop")
 
         # A command that waits this long for a CPU is an event of its own, and its time does not count for the iteration.
