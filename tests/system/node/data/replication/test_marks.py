@@ -13,7 +13,7 @@ from moonlib.psync import assert_equal, catch_up, follow
 from moonlib.server import ROOT, start_moon, start_oracle
 from moonlib.together import let_pass, until
 from moonlib.workspaces import Workspace, refusal
-from system.cli.test_jobs import declare
+from system.cli.copy.test_jobs import declare
 from system.node.data.persistence.test_checkpoint import wait_rewritten
 
 DEBUG = ["--enable-debug-command", "yes"]
