@@ -19,14 +19,35 @@ static bool reads_all_nodes(const struct conn *c, const struct request *rq)
              (c->session.access & ACCESS_ONE_ADDRESS)));
 }
 
-/* A TXN's listing of one slot has no key by which cluster_admit() would see that the slot has moved. */
-static bool refuses_listing(struct conn *c, const struct request *rq)
+static bool is_foreign(const struct worker *w, uint16_t slot)
 {
-    const struct worker *w = c->worker;
-    if (!(c->flags & CONN_TXN) || !proxy_is_one_address(c) || !route__covers_all_keys(rq->spec))
-        return false;
-    uint16_t slot = route__slot_of_listing(workspace_scope(c), rq);
-    if (slot == NO_SLOT || w->map->group_of[slot] == w->map->nodes[w->map_me].group) return false;
+    return slot != NO_SLOT && w->map->group_of[slot] != w->map->nodes[w->map_me].group;
+}
+
+/* Returns the slot that has left, if a move has parted a forwarded command's keys on its way. */
+static uint16_t parted_slot(struct conn *c, const struct request *rq)
+{
+    struct worker *w = c->worker;
+    struct whereabouts keys = NOWHERE;
+    if (!conn_is_peer(c) || !across_is_on(c) || (rq->spec->flags & CMD_PUBSUB)) return NO_SLOT;
+    route__add_keys(w, &keys, rq);
+    if (!keys.apart) return NO_SLOT;
+    struct arena_mark mark = arena_mark(&w->args);
+    for (uint32_t *at, n = route__keys(&w->args, rq, &at); n > 0 && !is_foreign(w, keys.slot); n--)
+        keys.slot = slot_of_key(rq->argv[at[n - 1]]);
+    arena_rewind(&w->args, mark);
+    return keys.slot;
+}
+
+/* Refuses a TXN's request for a slot that has moved, where cluster_admit() would not see that: a listing of
+ * one slot has no key, and parted keys look like the client's mistake. */
+static bool refuses_in_txn(struct conn *c, const struct request *rq)
+{
+    if (!proxy_is_one_address(c)) return false;
+    uint16_t slot = route__covers_all_keys(rq->spec)
+                        ? route__slot_of_listing(workspace_scope(c), rq)
+                        : parted_slot(c, rq);
+    if (!is_foreign(c->worker, slot)) return false;
     size_t start;
     struct reply reply = conn__reply_begin(c, &start);
     txn_reply_not_here(c, slot, &reply);
@@ -38,11 +59,10 @@ static bool refuses_listing(struct conn *c, const struct request *rq)
  * one must not wait for the move. */
 static enum admission admit_to_slots(struct conn *c, const struct request *rq)
 {
-    if (unlikely(rq->spec->keys.first == 0)) {
-        if (refuses_listing(c, rq)) return ADMISSION_REFUSED;
-        if (claims.parts > 0 && reads_all_nodes(c, rq) && across_stops_read(c))
-            return admit_stopped(c);
-    }
+    if (unlikely(c->flags & CONN_TXN) && refuses_in_txn(c, rq)) return ADMISSION_REFUSED;
+    if (unlikely(rq->spec->keys.first == 0) && claims.parts > 0 && reads_all_nodes(c, rq) &&
+        across_stops_read(c))
+        return admit_stopped(c);
     if (unlikely(migration_moving[c->worker->index]) && !pipeline__has_claim(c, rq)) {
         enum migration_verdict verdict = migration_admit(c, rq);
         if (verdict != MIGRATION_ROUTE)

@@ -298,6 +298,18 @@ def test_a_commit_that_never_reached_its_primary_is_a_conflict():
         assert client.call("INCR", key) == 1
 
 
+def test_a_txns_command_whose_keys_a_move_has_parted_is_a_conflict(nodes):
+    """Its node forwards it, unless that has heard of the move first."""
+    (groups, front), keys = nodes, (new_key(), new_key())
+    with front.client() as client:
+        client.pipeline([("TXN", "BEGIN"), ("GET", keys[0])])
+        with frozen(front):
+            slot_move(groups, keys[1])
+            client.send(encode(["MGET", *keys]))
+        reply = client.read_raw()
+        assert reply.startswith(b"-TXNCONFLICT") or value_of(reply) == [None, None]
+
+
 def test_the_primarys_own_disk_proves_nothing_after_a_failover():
     with six_and_one() as (groups, front), front.client() as client:
         primary, replica = in_sync(groups[0])
