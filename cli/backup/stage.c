@@ -14,6 +14,7 @@
 #include "shard/base/cpu.h"
 #include "shard/base/num.h"
 
+#define YOUNG_BASE_US INT64_C(4000000)
 #define PENDING_BYTES (8u << 20)
 
 struct pending { /* archived frames of one log that are not in a segment yet */
@@ -171,7 +172,8 @@ static enum cli_exit add_piece(struct download *d, struct manifest *piece, struc
 }
 
 /* True if a later piece may have a better source for that moment: the last frames of a former
- * primary that was down, or a base that took longer than the next one. */
+ * primary that was down, or a base that took longer than the next one. Just after a base begins, the
+ * next seconds also show which transactions it has whole (whole.c). */
 static bool may_improve(const struct manifest *whole, int64_t at_us)
 {
     struct buf all = {.tag = MEM_CONN};
@@ -181,6 +183,10 @@ static bool may_improve(const struct manifest *whole, int64_t at_us)
     EACH_IN (const struct candidate, c, &all) {
         lacks |= slot_set_count(&c->slots) > 0 &&
                  part_stamp_of(c->part, at_us) < c->part->async_until_us;
+        lacks |= slot_set_count(&c->slots) > 0 && c->part->base[0] != 0 &&
+                 c->part->replaced_us == 0 &&
+                 at_us - YOUNG_BASE_US < part_time_of(c->part, c->part->from_us) &&
+                 at_us > part_time_of(c->part, c->part->until_us) - YOUNG_BASE_US;
     }
     buf_free(&all);
     return lacks;

@@ -176,6 +176,21 @@ enum standing { /* What the restored data has of one part. */
                 IS_UNKNOWN,
 };
 
+/* Every part has logged a step before another logs its writes. True if the WAL was listed so far past
+ * that stamp, with the same slots, that it cannot lack the step for being too short. */
+static bool is_listed_past(const struct cutting *c, const struct wal *w, uint16_t slot,
+                           int64_t stamp_us)
+{
+    const struct group_copy *p = w->staged->part;
+    int64_t end_us = stamp_us + SKEW_US + ASYNC_LAG_US;
+    EACH_IN (const struct wal, other, &c->wals) { /* A slot that moves key by key is in two. */
+        if (other != w && slot_set_has(&other->staged->slots, slot)) return false;
+    }
+    return slot_set_has(&w->owned, slot) && end_us <= p->until_us &&
+           end_us <= w->wanted_us + 2 * SKEW_US &&
+           owners_equal(owners_line(&p->slots, w->wanted_us), owners_line(&p->slots, end_us));
+}
+
 /* Judges a part of which no WAL has a step. It has ended before the listing begins, or it was
  * prepared after the WAL ends. `known` is the earliest step with writes of the other parts. */
 static enum standing standing_of_unlisted(const struct cutting *c, uint16_t slot,
@@ -192,7 +207,7 @@ static enum standing standing_of_unlisted(const struct cutting *c, uint16_t slot
     if (stamp_us >= w->staged->from_us + SKEW_US && !has_arrived) return HAS_NOTHING;
     bool share_pause = w->staged->backup == other->staged->backup &&
                        w->staged->part->base[0] == 0 && other->staged->part->base[0] == 0;
-    if (!share_pause) return IS_UNKNOWN;
+    if (!share_pause) return is_listed_past(c, w, slot, stamp_us) ? HAS_WRITES_ANYWAY : IS_UNKNOWN;
     /* No transaction was under way when the backup paused the writes. */
     if (known->is.stamp_us <= part_paused_us(other->staged->part)) return HAS_WRITES_ANYWAY;
     return has_arrived ? IS_UNKNOWN : HAS_NOTHING;

@@ -592,6 +592,29 @@ def test_a_move_that_fails_with_its_source_leaves_no_unreported_gap(tmp_path):
         assert ctl("restore", url, "--at", moment, "-p", target.port)[0] == 0 or "GAP" in run.said()
 
 
+def test_a_moment_just_after_a_base_begins_has_the_transactions_before_it(tmp_path):
+    """One part is in the base's checkpoint, so only the other group's WAL names the transaction."""
+    url = tmp_path / "b"
+    with start_cluster(2, 1, appendonly="yes", args=[*PROXY, "--cluster-lease-time", 3000]) as cluster, start_moon() as target:
+        for members in groups_of(cluster):
+            set_mode(members, "sync")
+        (primary, replica), (other, _) = map(in_sync, groups_of(cluster))
+        with running(tmp_path, other) as run:
+            await_rounds(url)
+            assert run.stop() == 0
+        other.call("MSET", "a", 1, "b", 1)
+        let_pass(0.1, "the parts end")
+        checkpoint(replica)
+        moment = now()
+        primary.kill()
+        serving([replica])
+        let_pass(3, "the WALs go on past the most by which clocks differ")
+        with running(tmp_path, other):
+            await_archive(url, now())
+        restore(url, target, "--at", moment)
+        assert call(target, "MGET", "a", "b") == [b"1", b"1"]
+
+
 def test_a_piece_of_another_archiver_is_not_replaced(tmp_path):
     """The other one stores its piece while this one's is on its way."""
     taken = []
