@@ -381,8 +381,8 @@ static struct node *make_uncounted(struct parser *p, struct args fields, enum te
     return n;
 }
 
-/* A parameter in `$name*` can hold several words, as `SKU-12` does. It then also matches those as a phrase
- * that ends in a prefix. */
+/* A prefix in `$name*` or in a lenient query can hold several words, as `SKU-12` does. It then also matches
+ * those as a phrase that ends in a prefix. */
 static struct node *or_its_words(struct parser *p, struct node *whole)
 {
     struct bytes text = whole->term.text;
@@ -1046,15 +1046,17 @@ static struct node *read_typed(struct parser *p)
     struct bytes text = bytes_view(p->data + from, p->at - from);
     p->at += quoted && p->at < p->len;
     if (!has_letters) return NULL;
-    bool is_prefix = !quoted && text.data[text.len - 1] == '*';
-    for (size_t i = 0; i + 1 < text.len; i++)
+    bool is_open = !quoted && text.data[text.len - 1] == '*' && is_word(text.data[text.len - 2]);
+    bool is_prefix = is_open;
+    text.len -= is_open;
+    for (size_t i = 0; i < text.len; i++)
         is_prefix &= is_word(text.data[i]);
-    text.len -= is_prefix;
     struct node *n = make_word(p, all,
                                quoted      ? TEXT_PHRASE
                                : is_prefix ? TEXT_PREFIX
                                            : TEXT_WORD,
                                text);
+    if (is_open && n != NULL) n = or_its_words(p, n);
     struct node *outer = unwanted && n != NULL ? make(p, NODE_NOT, all) : n;
     if (unwanted && outer != NULL) outer->kids = n;
     return outer;

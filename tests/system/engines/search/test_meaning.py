@@ -60,6 +60,9 @@ def test_punctuation_inside_a_word_is_no_operator(c, dialect):
         assert found(c, query, "PARAMS", 2, "n", 1234, "DIALECT", dialect) == list(keys), query
     for typed, keys in {"SKU-12": "a", "order SKU-12": "a", "SKU-": "abc", "state-of-the-ar": "c", "example.co": "a", "PO-77": "", "-": ""}.items():
         assert found(c, "@t:$p*", "PARAMS", 2, "p", typed, "DIALECT", dialect) == list(keys), typed
+    for typed, keys in {"SKU-12*": "a", "order -SKU-12*": "c", "example.co*": "a", "(repl*": "b", "state-of-the-ar*": "c", "PO-77*": "",
+                        "SKU-12* OR lamp": "ac", "SKU-*": "abc", "SKU-12": ""}.items():
+        assert found(c, typed, "LENIENT", "DIALECT", dialect) == list(keys), typed
     assert found(c, "order SKU-1234 left", "SLOP", 1, "DIALECT", dialect) == ["a"]
 
 
