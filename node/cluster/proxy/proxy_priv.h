@@ -258,9 +258,10 @@ struct proxy_client {
     struct conn *conn;
     struct proxy_client *next_ready;
     bool ready, saw_eof;
-    bool writes;        /* The request that is being started may write. */
-    struct buf written; /* A struct written for each group to which it has written. */
-    bool knows_of_loss; /* WAIT has told it that some of those writes may be lost. */
+    bool writes;         /* The request that is being started may write. */
+    struct buf written;  /* A struct written for each group to which it has written. */
+    bool knows_of_loss;  /* WAIT has told it that some of those writes may be lost. */
+    uint64_t asking_for; /* The request that follows its ASKING, counted as in conn.commands. */
     /* The buffered replies have waited long enough for later ones, and must be sent. */
     bool has_lingered;
     bool on_proxy_port;

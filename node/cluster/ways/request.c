@@ -4,6 +4,7 @@
 #include "node/access/workspace/workspace.h"
 #include "node/cluster/catalog/catalog.h"
 #include "node/cluster/ways/ways_priv.h"
+#include "node/core/commands.h"
 #include "node/data/replication/group/flow.h"
 #include "node/requests/dispatch/block.h"
 #include "node/requests/pubsub/tracking.h"
@@ -354,6 +355,25 @@ static void note_ruled(struct conn *c, const struct request *rq)
         proxy__of(c)->queues_ruled = false;
 }
 
+/* Returns true if the request follows ASKING, and is for a slot that this node imports. It must not be
+ * forwarded: a MIGRATE sends such requests while it holds that slot on the source. */
+static COLD bool is_asked_here(struct conn *c, const struct request *rq)
+{
+    struct worker *w = c->worker;
+    struct whereabouts keys = NOWHERE;
+    if ((rq->spec->traits & TRAIT_SETS_MODE) &&
+        rq->spec->id == commands_by_own_name("asking")->id &&
+        (slot_rules()->len > 0 || route__is_proxied(c, rq)))
+        proxy__client(c)->asking_for = c->commands + 1;
+    const struct proxy_client *p = proxy__of(c);
+    if (p == NULL || p->asking_for == 0 || p->asking_for != c->commands) return false;
+    if (rq->spec->proxy != VIA_SLOT || (c->flags & CONN_MULTI)) return false;
+    route__add_keys(w, &keys, rq);
+    return keys.marked && !keys.several && cluster_is_primary(w) &&
+           slotmap_group_find(w->map, slotmap_marks(w->map, keys.slot)->importing_to) ==
+               w->map->nodes[w->map_me].group;
+}
+
 enum proxy_verdict ways__request(struct conn *c, const struct request *rq)
 {
     const struct rule *rule = &rules[rq->spec->proxy];
@@ -364,6 +384,8 @@ enum proxy_verdict ways__request(struct conn *c, const struct request *rq)
         return scope__to_node(c, rq);
     if ((c->flags & CONN_TXN)) return ways__in_txn(c, rq);
     note_ruled(c, rq);
+    if (unlikely(c->worker->map->marks_count > 0) && is_asked_here(c, rq))
+        return route__after_jobs(c, rq);
     bool in_any_mode = (rule->flags & JOB_CATALOG) && cluster_is_primary(c->worker);
     if (!in_any_mode && !route__is_proxied(c, rq)) return route__after_jobs(c, rq);
     return rule->route != NULL ? rule->route(c, rq) : to_primaries(c, rq, rule);

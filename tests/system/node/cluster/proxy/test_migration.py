@@ -56,6 +56,20 @@ def test_redirects_stay_hidden():
         soon(has_moved_back)
 
 
+@pytest.mark.parametrize("key, args", [("{b}0", ["--cluster-mode", "proxy"]), ("b:0", ["--cluster-initial-tag-rules", "{b}:"])], ids=["proxy", "rule"])
+def test_a_request_after_asking_stays_on_the_importing_node(key, args):
+    """So MIGRATE deletes its copy of a key that has expired meanwhile. At the source, that request would wait for the MIGRATE."""
+    with start_cluster(primaries=3, args=args) as cluster:
+        cluster.wait_ok()
+        source, target, _ = cluster.nodes
+        soon(lambda: target.call("CLUSTER", "KEYSLOT", key) == SLOT and not source.error("SET", key, 1))
+        target.call("CLUSTER", "SETSLOT", SLOT, "IMPORTING", source.id)
+        source.call("CLUSTER", "SETSLOT", SLOT, "MIGRATING", target.id)
+        source.call("MIGRATE", "127.0.0.1", target.port, key, 0, 60000, "COPY")
+        assert target.connection.pipeline([("ASKING",), ("DEL", key), ("GET", key)]) == [b"OK", 1, b"1"]
+        assert [node.call("CLUSTER", "COUNTKEYSINSLOT", SLOT) for node in (source, target)] == [1, 0]
+
+
 def move_atomically(_, target):
     name = target.call("CLUSTER", "MIGRATION", "IMPORT", SLOT, SLOT)
     soon(lambda: target.info()["migrations_active"] == "0")
