@@ -29,6 +29,8 @@ static const char epilogue[] =
     "  moonctl export rdb /backup/monday.rdb\n"
     "  moonctl export rdb /tmp/dump.rdb -p 7000 --alone\n";
 
+#define MEMBER_TTLS "TTLs" /* The kind of sets whose members expire. */
+
 enum reader { FOR_REDIS, FOR_REDIS8, FOR_MOON };
 
 struct kind { /* A kind of value that not every Redis can load. */
@@ -84,10 +86,39 @@ static void add_kept(struct export *e)
     e->keeps = false;
 }
 
+/* Rewrites a set whose members expire as a plain one. Returns false if all of them have expired.
+ * The snapshot's reader has checked the value's form. */
+static bool drop_member_ttls(struct export *e, struct snapshot *s)
+{
+    struct buf members = {.tag = MEM_CONN};
+    struct rdb_in in;
+    uint64_t now_ms = (uint64_t)clock_wall_us(&clock_real) / 1000, first_ms, count, later, kept = 0;
+    rdb_in_init(&in, s->value);
+    bool ok = rdb_take_u64(&in, &first_ms) && rdb_take_length(&in, &count);
+    for (; ok && count > 0 && rdb_take_length(&in, &later); count--) {
+        const uint8_t *member = in.at;
+        ok = rdb_skip_text(&in);
+        if (later != 0 && first_ms + later - 1 < now_ms) continue;
+        buf_add(&members, member, (size_t)(in.at - member));
+        kept++;
+    }
+    assert(ok && count == 0);
+    rdb_in_free(&in);
+    e->value.len = 0;
+    rdb_add_length(&e->value, kept);
+    if (kept > 0) buf_add_bytes(&e->value, buf_bytes(&members));
+    if (kept > 0) count_kind(e, MEMBER_TTLS, s->file.key);
+    buf_free(&members);
+    s->type = RDB_SET;
+    s->value = buf_bytes(&e->value);
+    return kept > 0;
+}
+
 static void add_key(struct export *e, struct snapshot *s)
 {
     const struct rdb_file *f = &s->file;
     add_kept(e);
+    if (e->reader != FOR_MOON && s->type == RDB_SET_TIMES && !drop_member_ttls(e, s)) return;
     if (e->reader == FOR_REDIS8) rewrite_for_redis8(s, e->suggestions, &e->value);
     if (e->reader != FOR_MOON && s->module[0] != 0) count_kind(e, s->module, f->key);
     if (e->reader != FOR_MOON && s->type > RDB_STREAM_3) count_kind(e, "", f->key);
@@ -252,6 +283,10 @@ static void report(const struct export *e)
                 stderr,
                 "left out without --for redis8, since only Moon has the type %s: %s, such as %s\n",
                 k->name, keys_text(k->count).text, k->example);
+        else if (strcmp(k->name, MEMBER_TTLS) == 0)
+            fprintf(stderr,
+                    "left out, since Redis has none: the TTLs of the members of %s, such as %s\n",
+                    keys_text(k->count).text, k->example);
         else if (is_private(k->name))
             fprintf(stderr, "left out, since only Moon has the type %s: %s, such as %s\n", k->name,
                     keys_text(k->count).text, k->example);

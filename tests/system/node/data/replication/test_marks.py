@@ -7,7 +7,7 @@ import pytest
 from moonlib.cdc import commands_since
 from moonlib.cluster import soon, start_cluster
 from moonlib.contents import contents
-from moonlib.copies import everything
+from moonlib.copies import ctl, everything
 from moonlib.jobs import url
 from moonlib.psync import assert_equal, catch_up, follow
 from moonlib.server import ROOT, start_moon, start_oracle
@@ -149,3 +149,17 @@ def test_a_standby_gets_them_and_the_roles():
         c.pipeline([("ACL", "SETROLE", "reader", "-set"), ("BLESS", "CLEAR", "{a}copied stream", "NO-EVICT")])
         soon(lambda: everything(second.nodes) == everything(first.nodes))
         soon(lambda: set(c.call("ACL", "LIST")[:2]) <= set(second.nodes[1].call("ACL", "LIST")))
+
+
+@pytest.mark.parametrize("reader", ["redis", "redis8"])
+def test_an_export_for_redis_has_the_members_without_their_ttls(tmp_path, reader):
+    with start_moon(shards=2, args=DEBUG) as node:
+        c = node.client()
+        write(c, "")
+        wanted = {key: entry["value"] for key, entry in contents(c).items()}
+        c.pipeline([("DEBUG", "SET-ACTIVE-EXPIRE", 0), *[("SADDEX", key, "PX", 100, "MEMBERS", 1, "due") for key in ("small renamed", "gone")]])
+        let_pass(0.2, "the members expire")
+        code, _, said = ctl("export", "rdb", tmp_path / "dump.rdb", "--for", reader, "-p", node.port)
+        assert code == 0 and "left out, since Redis has none: the TTLs of the members of 2 keys" in said and "newer" not in said, said
+    with start_oracle(folder=str(tmp_path)) as redis:
+        assert {key: entry["value"] for key, entry in contents(redis.client()).items()} == wanted
