@@ -231,3 +231,14 @@ bool slot_has_tag(struct bytes prefix)
 {
     return prefix.len > 0 && hashed_part(prefix).len < prefix.len;
 }
+
+bool slot_of_pattern(struct bytes pattern, uint16_t *out)
+{
+    size_t literal = 0;
+    while (literal < pattern.len && strchr("*?[\\", pattern.data[literal]) == NULL)
+        literal++;
+    pattern.len = literal;
+    if (literal == 0 || !slot_has_tag(pattern)) return false;
+    *out = slot_of_key(pattern);
+    return true;
+}

@@ -14,6 +14,8 @@
 uint16_t slot_of_key(struct bytes key); /* Applies the current tag rules. */
 /* True if all keys that begin with `prefix` have its slot. */
 bool slot_has_tag(struct bytes prefix);
+/* Finds the slot of all keys that match a glob pattern. Returns false if they can have several. */
+bool slot_of_pattern(struct bytes pattern, uint16_t *out);
 static inline uint32_t slot_shard(uint16_t slot, uint32_t shards)
 {
     uint32_t block = slot / SLOT_BLOCK;

@@ -131,7 +131,7 @@ static uint64_t scan_shard(struct walk *w, uint64_t place)
     return place != 0 ? place : place_after_shard(w->x);
 }
 
-/* Scans the one slot that holds all keys of a TAGGED workspace. */
+/* Scans the one slot that holds all keys of a TAGGED workspace, or of a pattern with a hash tag. */
 static uint64_t scan_slot(struct walk *w, uint64_t place, uint16_t slot)
 {
     if (db_scan_slot(place) != slot) place = db_scan_from_slot(slot);
@@ -147,10 +147,18 @@ void scan_keys(struct exec *x, uint32_t at, uint32_t allowed)
     w.filter.flags = allowed & SCAN_BLESSED ? RECORD_BLESSED : 0;
     w.filter.type = value_type_by_name(args->type);
     bool one_slot = (x->access & ACCESS_SCOPED) && scope_is_tagged(scope_of(args->pattern));
+    uint16_t slot = one_slot ? slot_of_key(args->pattern) : 0;
+    if (!one_slot && (x->access & scan_tagged_access) && slot_of_pattern(args->pattern, &slot)) {
+        one_slot = true;
+        if (x->in_script && !cursor_is_of_slot(cursor, slot)) {
+            reply_error(x->reply, ERR_CURSOR_OF_OTHER_SLOT);
+            return;
+        }
+    }
     uint64_t place = cursor_place(cursor);
     if (cursor >> 32 != 0 && cursor >> 32 != scan_tag)
         place = db_scan_from_slot(db_scan_slot(place));
-    place = one_slot ? scan_slot(&w, place, slot_of_key(args->pattern)) : scan_shard(&w, place);
+    place = one_slot ? scan_slot(&w, place, slot) : scan_shard(&w, place);
     uint64_t tag = (x->access & scan_tagged_access) && (uint32_t)place != 0 ? scan_tag : 0;
     scan_reply_cursor(x, tag << 32 | cursor_of_place(place));
     reply_kept(&w);

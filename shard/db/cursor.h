@@ -31,6 +31,15 @@ static inline bool cursor_is_small_at(uint64_t place)
     return cursor_of_place(place) <= INT32_MAX;
 }
 
+#define ERR_CURSOR_OF_OTHER_SLOT                                                                   \
+    "ERR invalid cursor: with a hash tag in its pattern, a script's SCAN takes only the cursors "  \
+    "that it has returned to a script. Start again at 0"
+
+static inline bool cursor_is_of_slot(uint64_t cursor, uint16_t slot)
+{
+    return cursor == 0 || cursor % SLOT_COUNT == slot;
+}
+
 /* Converts a client's cursor to a place in a database. Its upper half may name a process
  * (shard/cmd/scan_args.h). */
 static inline uint64_t cursor_place(uint64_t cursor)

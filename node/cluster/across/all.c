@@ -6,6 +6,7 @@
 #include "node/cluster/migration/migration.h"
 #include "node/core/commands.h"
 #include "shard/cmd/db_args.h"
+#include "shard/db/cursor.h"
 #include "shard/db/hidden.h"
 #include "shard/exec/engines.h"
 
@@ -48,6 +49,11 @@ static void scan(struct attempt *a, const struct request *rq, struct reply *repl
     struct scan_step step = {.slot = route__slot_of_listing(BYTES_LIT(""), rq)};
     bool is_whole = step.slot == NO_SLOT || !(a->item_flags & ITEM_IN_SCRIPT);
     const char *error = is_whole ? cluster_scan__step(a->map, rq, &a->arena, &step) : NULL;
+    uint64_t cursor;
+    if (!is_whole && a->map->level >= LEVEL_0_4 &&
+        num_parse_u64(rq->argv[spec_cursor_at(rq->spec)], &cursor) &&
+        !cursor_is_of_slot(cursor, step.slot))
+        error = ERR_CURSOR_OF_OTHER_SLOT;
     if (error != NULL) {
         reply_error(reply, error);
         return;

@@ -46,7 +46,8 @@ static bool parse_slot(struct call *c, uint32_t i, uint16_t *out)
 /* ---- CLUSTERSCAN. A cursor has the form fingerprint-{tag}-position. The tag hashes to the
  * slot, so that clients route the command to the right node. The position in the slot's hash
  * table is valid only in the process with that fingerprint; any other process starts the slot
- * over. */
+ * over. A tag rule can move keys into slots that are done, so the position's upper half has the rules'
+ * version, and the whole scan starts over when that changes. */
 
 #define TAG_LEN 3u
 #define CURSOR_MAX 64u
@@ -73,8 +74,15 @@ static uint32_t fingerprint(void)
     return (uint32_t)hash_bytes(BYTES_LIT("clusterscan"));
 }
 
+/* Returns the upper half of a cursor's position. Members of 0.3.0 do not pass it on. */
+static uint64_t rules_mark(const struct call *c)
+{
+    return map_of(c)->level >= LEVEL_0_4 ? map_of(c)->rules_version << 32 : 0;
+}
+
 struct slot_scan {
-    uint64_t at; /* The cursor for db_scan(). */
+    uint64_t at;    /* The cursor for db_scan(). */
+    uint64_t rules; /* rules_mark() when this call began. */
     uint16_t slot;
     uint8_t db;
     bool alone;           /* The SLOT option was given, so the scan ends with this slot. */
@@ -189,11 +197,11 @@ static void scan_join(struct call *c, void *arg, const struct bytes *answers, ui
         reply_array(c->reply, 2);
         if (mine.at == 0 && !s->alone) next = next_slot(c, s->slot, next);
         if (mine.at != 0)
-            reply_cursor(c->reply, fingerprint(), s->slot, mine.at);
+            reply_cursor(c->reply, fingerprint(), s->slot, s->rules | mine.at);
         else if (s->alone || next == SLOT_COUNT)
             reply_bulk(c->reply, BYTES_LIT("0"));
         else
-            reply_cursor(c->reply, 0, next, 0);
+            reply_cursor(c->reply, 0, next, s->rules);
         reply_array(c->reply, mine.keys);
         reply_raw(c->reply,
                   bytes_view(answers[home].data + sizeof f, answers[home].len - sizeof f));
@@ -244,7 +252,7 @@ static bool parse_scan(struct call *c, struct scan_options *o)
     return true;
 }
 
-/* Extracts the position from a cursor. It is 0 if the fingerprint is not this process's. */
+/* Extracts the position from a cursor. Its lower half is 0 if the fingerprint is not this process's. */
 static bool parse_cursor(struct bytes text, uint64_t *at_out)
 {
     char mark[16];
@@ -256,7 +264,7 @@ static bool parse_cursor(struct bytes text, uint64_t *at_out)
     int n = snprintf(mark, sizeof mark, "%x", fingerprint());
     bool known = bytes_equal(bytes_view(text.data, (size_t)(first - text.data)),
                              bytes_view(mark, (size_t)n));
-    if (!known || *at_out > UINT32_MAX) *at_out = 0;
+    if (!known) *at_out &= ~(uint64_t)UINT32_MAX;
     return true;
 }
 
@@ -264,7 +272,8 @@ static void start_scan(struct call *c, const struct scan_options *o, uint64_t at
 {
     struct slot_scan *s = mem_alloc(MEM_EXEC, sizeof *s + o->pattern.len);
     *s = (struct slot_scan){.db = c->db,
-                            .at = db_scan_from_slot(o->slot) | at,
+                            .at = db_scan_from_slot(o->slot) | (uint32_t)at,
+                            .rules = rules_mark(c),
                             .slot = o->slot,
                             .alone = o->alone,
                             .type = o->type,
@@ -278,15 +287,16 @@ static void start_scan(struct call *c, const struct scan_options *o, uint64_t at
 static void run_clusterscan(struct call *c)
 {
     struct scan_options o;
-    uint64_t at;
+    uint64_t at = 0;
     struct bytes cursor = c->argv[1];
+    bool is_first = bytes_equal(cursor, BYTES_LIT("0"));
     if (!is_on(c) || !parse_scan(c, &o)) return;
-    if (bytes_equal(cursor, BYTES_LIT("0"))) {
-        reply_array(c->reply, 2);
-        reply_cursor(c->reply, 0, o.slot, 0);
-        reply_array(c->reply, 0);
-    } else if (!parse_cursor(cursor, &at)) {
+    if (!is_first && !parse_cursor(cursor, &at)) {
         reply_error(c->reply, "ERR Invalid cursor");
+    } else if (is_first || (!o.alone && at >> 32 != rules_mark(c) >> 32)) {
+        reply_array(c->reply, 2);
+        reply_cursor(c->reply, 0, o.slot, rules_mark(c));
+        reply_array(c->reply, 0);
     } else if (o.alone && o.slot != slot_of_key(cursor)) {
         reply_error(c->reply, "ERR Cursor slot mismatch with SLOT argument");
     } else {

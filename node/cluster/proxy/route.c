@@ -91,11 +91,8 @@ uint16_t route__slot_of_listing(struct bytes scope, const struct request *rq)
     struct bytes pattern = rq->spec->proxy == VIA_ALL_JOIN && rq->argc == 2 ? rq->argv[1] : scope;
     for (uint32_t i = 2; rq->spec->proxy == VIA_SCAN && i + 1 < rq->argc; i += 2)
         if (bytes_is(rq->argv[i], "match")) pattern = rq->argv[i + 1];
-    size_t literal = 0;
-    while (literal < pattern.len && strchr("*?[\\", pattern.data[literal]) == NULL)
-        literal++;
-    pattern.len = literal;
-    return slot_has_tag(pattern) ? slot_of_key(pattern) : NO_SLOT;
+    uint16_t slot;
+    return slot_of_pattern(pattern, &slot) ? slot : NO_SLOT;
 }
 
 bool route__is_confined(const struct conn *c, const struct cmd_spec *spec)

@@ -101,6 +101,31 @@ def test_a_scripts_scan_of_one_slot_misses_nothing(nodes):
     assert seen == keys
 
 
+@pytest.mark.parametrize("where", ["at the slot", "elsewhere"])
+def test_a_scripts_scan_of_one_slot_refuses_the_cursor_of_a_plain_scan(nodes, where):
+    (groups, front), tag = nodes, new_key()
+    node, pattern = serving(groups[0]) if where == "at the slot" else front, f"{{{tag}}}*"
+    node.call("MSET", *(word for n in range(1000) for word in (f"{{{tag}}}{n}", 1)))
+    script = ("EVAL", "return redis.call('SCAN', ARGV[1], 'MATCH', ARGV[2], 'COUNT', 50)", 0)
+    own = node.call(*script, 0, pattern)[0]
+    assert own != b"0" and not node.error(*script, own, pattern)
+    plain = next(cursor for count in itertools.count(50) if int(cursor := node.call("SCAN", 0, "MATCH", pattern, "COUNT", count)[0]) % SLOTS != slot_of(tag))
+    assert "only the cursors that it has returned to a script" in (node.error(*script, plain, pattern) or "")
+
+
+def test_clusterscan_misses_no_key_that_a_rule_moves_behind_it(nodes):
+    groups, front = nodes
+    prefix = next(prefix for n in NUMBERS if slot_of(prefix := f"behind{n}:") < 100)
+    keys, cursor, seen = {b"%s%d" % (prefix.encode(), n) for n in range(300)}, 0, set()
+    front.call("MSET", *(word for key in keys for word in (key, 1)))
+    while cursor != b"0":
+        cursor, found = front.call("CLUSTERSCAN", cursor, "MATCH", prefix + "*", "COUNT", 1000)
+        if len(seen) <= len(keys) // 2 < len(seen | set(found)):
+            rule(groups, prefix)
+        seen |= set(found)
+    assert seen == keys
+
+
 def test_a_scan_that_takes_turns_at_the_members_ends(nodes):
     (groups, front), key = nodes, new_key()
     front.call("SADD", key, *(f"member{n}" for n in range(1000)))
