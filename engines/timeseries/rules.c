@@ -172,7 +172,7 @@ static void touch_destinations(struct exec *x, struct bytes key, const struct se
         const struct watches *watches = &x->shard->watches;
         if (r == NULL || record_type(r) != series_type.id) continue;
         if (!(x->access & ACCESS_NO_TOUCH)) db_touch(r, x->now_ms, x->rng);
-        if (watches->hear != NULL) watches->hear(watches->hear_ctx, &other);
+        if (watches->hear != NULL) watches->hear(watches->hear_ctx, &other, false);
     }
 }
 

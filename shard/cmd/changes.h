@@ -15,7 +15,7 @@ static inline void changes_were(struct exec *x, uint64_t elements)
  * for some commands. Nothing is logged. */
 static inline void changes_touch_only(struct exec *x, const struct db_key *key)
 {
-    if (x->shard->watches.count != 0) watch_touch(&x->shard->watches, key, true);
+    if (x->shard->watches.count != 0) watch_touch(&x->shard->watches, key, true, false);
 }
 
 #endif

@@ -230,9 +230,9 @@ void watch_all(struct watches *ws, watch_hear *hear, void *ctx)
     ws->hear_ctx = ctx;
 }
 
-void watch_touch(struct watches *ws, const struct db_key *key, bool is_there)
+void watch_touch(struct watches *ws, const struct db_key *key, bool is_there, bool is_by_read)
 {
-    if (ws->hear != NULL) ws->hear(ws->hear_ctx, key);
+    if (ws->hear != NULL) ws->hear(ws->hear_ctx, key, is_by_read);
     if (ws->keys == 0) return;
     const struct watched *k = *find_key(ws, key);
     if (k == NULL) return;

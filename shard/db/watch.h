@@ -9,8 +9,8 @@
 struct watched;
 struct watcher;
 /* A listener that is notified of every changed key, in any database. `key` is NULL if a whole
- * database changed. */
-typedef void watch_hear(void *ctx, const struct db_key *key);
+ * database changed. `is_by_read` means that a read has found something expired. */
+typedef void watch_hear(void *ctx, const struct db_key *key, bool is_by_read);
 struct watches {
     /* The number of pairs of watcher and key, plus one for a listener to all keys. */
     uint32_t count;
@@ -31,7 +31,7 @@ MUST_CHECK bool watch_add(struct watches *ws, uint64_t watcher, const struct db_
 bool watch_drop(struct watches *ws, uint64_t watcher);
 bool watch_has_changed(struct watches *ws, uint64_t watcher); /* Like it, but keeps the keys. */
 /* Reports that the key was changed, or deleted if `is_there` is false. */
-void watch_touch(struct watches *ws, const struct db_key *key, bool is_there);
+void watch_touch(struct watches *ws, const struct db_key *key, bool is_there, bool is_by_read);
 
 /* The result of rechecking a watched key. WATCH_CHANGED makes the watcher's transaction fail. The
  * last two set and clear the `expired` state that watch_add() takes. */

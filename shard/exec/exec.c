@@ -584,7 +584,9 @@ __attribute__((noinline)) static void notify_listeners(struct exec *x, struct ch
                                                        const struct record *was, bool is_there)
 {
     struct shard *s = x->shard;
-    if (s->watches.count != 0) watch_touch(&s->watches, &c->key, is_there);
+    if (s->watches.count != 0)
+        watch_touch(&s->watches, &c->key, is_there,
+                    x->spec != NULL && (x->spec->flags & CMD_READONLY));
     if (s->waiters.count != 0) waiters_ready(&s->waiters, &c->key);
     if (s->engines_listen != 0) engine__changed(x, c, why, was);
 }

@@ -72,7 +72,7 @@ void exec_touch_db(struct exec *x, uint8_t db, int32_t with)
     if (unlikely(x->shard->waiters.count != 0)) waiters_ready_db(&x->shard->waiters, db);
     struct watches *ws = &x->shard->watches;
     if (ws->count == 0) return;
-    if (ws->hear != NULL) ws->hear(ws->hear_ctx, NULL);
+    if (ws->hear != NULL) ws->hear(ws->hear_ctx, NULL, false);
     int64_t now_ms = x->replay & REPLAY_COMMIT ? x->shard->run.now_ms : x->now_ms;
     struct judge j = {.ks = x->ks, .now_ms = now_ms, .with = with};
     watch_check_db(ws, db, check_db, &j);

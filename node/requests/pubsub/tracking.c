@@ -169,7 +169,7 @@ static struct worker *sender_for(struct worker *w)
     return t->sender;
 }
 
-static void on_change(void *ctx, const struct db_key *key)
+static void on_change(void *ctx, const struct db_key *key, bool is_by_read)
 {
     struct worker *w = ctx; /* The worker of the key's shard, which may not be this thread's. */
     if (atomic_load_explicit(&tracking_clients, memory_order_relaxed) == 0) return;
@@ -178,7 +178,8 @@ static void on_change(void *ctx, const struct db_key *key)
         return;
     }
     if (key_is_reserved(key->db, key->name)) return;
-    uint64_t by = who_runs(worker_self()).id;
+    /* NOLOOP must not hide this change, because it ends the tracking that the read has just begun. */
+    uint64_t by = is_by_read ? 0 : who_runs(worker_self()).id;
     tracked_changed(w, key->hash, key->name, by);
     if (unlikely(channels_total(CHANNEL_KEYS) > 0)) report_prefixes(sender_for(w), key->name, by);
 }

@@ -27,7 +27,7 @@ static void add(struct watches *ws, uint64_t watcher, uint8_t db, const char *na
 static void touch(struct watches *ws, uint8_t db, const char *name, bool is_there)
 {
     struct db_key key = key_of(db, name);
-    watch_touch(ws, &key, is_there);
+    watch_touch(ws, &key, is_there, false);
 }
 
 static void end(struct watches *ws)
@@ -68,10 +68,10 @@ static void test_what_was_past_its_time_may_be_removed(void **state)
     assert_true(watch_add(&ws, 1, &key, true));
     assert_true(watch_add(&ws, 2, &key, true));
     assert_true(watch_add(&ws, 3, &key, false));
-    watch_touch(&ws, &key, false);
+    watch_touch(&ws, &key, false, false);
     assert_false(watch_drop(&ws, 1));
     assert_true(watch_drop(&ws, 3));
-    watch_touch(&ws, &key, true); /* Recreating the key counts as a change. */
+    watch_touch(&ws, &key, true, false); /* Recreating the key counts as a change. */
     assert_true(watch_drop(&ws, 2));
     end(&ws);
 }
@@ -107,7 +107,7 @@ static void test_verdicts(void **state)
             else
                 watch_check_watcher(&ws, 1, judge, &verdict);
             watch_check_db(&ws, 1, judge, &verdict); /* The watched key is in another database. */
-            watch_touch(&ws, &key, false);
+            watch_touch(&ws, &key, false, false);
             assert_int_equal(watch_drop(&ws, 1), cases[i].after_removal);
             assert_false(watch_drop(&ws, 2));
             end(&ws);
@@ -173,7 +173,7 @@ static void test_no_memory_adds_nothing(void **state)
             assert_int_equal(ws.keys, before + ok);
             assert_int_equal(ws.watchers, before + ok);
             assert_true(ok || fired);
-            watch_touch(&ws, &key, true);
+            watch_touch(&ws, &key, true, false);
             assert_int_equal(watch_drop(&ws, 99), ok);
             for (uint32_t i = 0; i < before; i++)
                 assert_false(watch_drop(&ws, i));
@@ -205,8 +205,9 @@ static void test_many_keys_of_one_watcher(void **state)
     watches_free(&ws);
 }
 
-static void hear(void *ctx, const struct db_key *key)
+static void hear(void *ctx, const struct db_key *key, bool is_by_read)
 {
+    (void)is_by_read;
     char *heard = ctx;
     (void)snprintf(heard + strlen(heard), 8, "%u%.*s ", key->db, (int)key->name.len,
                    (const char *)key->name.data);

@@ -9,7 +9,7 @@ from redis.cache import CacheConfig
 from moonlib.resp import encode, parse
 from moonlib.server import start_moon
 from moonlib.setups import FULL, crossing
-from moonlib.together import until
+from moonlib.together import let_pass, until
 
 SETUPS = crossing((1, 4), ("epoll", "uring"))
 
@@ -224,3 +224,24 @@ def test_eviction_on_another_shard_is_told_before_the_next_reply():
         c.send(encode(["GETBIT", "big", 0]))
         assert sorted(key for _ in keys for key in invalidated(c)) == keys
         assert c.read_raw() == b":0\r\n"
+
+
+@pytest.mark.parametrize("write, read", [([("SET", "k", 1, "PX", 20)], ("GET", "k")),
+                                         ([("HSET", "k", "f", 1, "g", 1), ("HPEXPIRE", "k", 20, "FIELDS", 1, "f")], ("HGET", "k", "f"))])
+def test_an_expiry_that_a_read_finds_is_not_the_readers_own_write(write, read):
+    with start_moon(shards=2, args=["--enable-debug-command", "yes"]) as node:
+        writer, reader = node.client(), node.client(resp=3)
+        writer.pipeline([("DEBUG", "SET-ACTIVE-EXPIRE", 0), *write])
+        let_pass(0.05, "the value expires")
+        reader.call("CLIENT", "TRACKING", "ON", "NOLOOP")
+        reader.send(encode(read))
+        heard = [reader.read_raw()]
+        writer.call("SET", "k", 2)
+
+        def is_invalidated():
+            reader.send(encode(["PING"]))
+            while (reply := reader.read_raw()) != b"+PONG\r\n":
+                heard.append(reply)
+            return any(b"invalidate" in reply for reply in heard)
+
+        until(is_invalidated, seconds=10)
