@@ -6,6 +6,8 @@
 
 #include "node/core/commands.h"
 #include "node/core/worker.h"
+#include "shard/base/memory/account.h"
+#include "shard/base/memory/budget.h"
 #include "shard/exec/exec.h"
 #include "shard/types/hash.h"
 
@@ -108,6 +110,10 @@ static void run_prepare(struct call *call)
         all->row.len + call->argv[2].len + len > FIELDSETS_BYTES_MAX) {
         reply_error(call->reply, "ERR a connection has at most 4096 fieldsets and 16 MB of them: "
                                  "remove some with HIMPORT DISCARD");
+        return;
+    }
+    if (!account_has_room(c->unread.tenant, (int64_t)len)) {
+        reply_error(call->reply, ERR_BUDGET);
         return;
     }
     if (has_duplicates(&c->worker->args, call->argv + 3, call->argc - 3)) {

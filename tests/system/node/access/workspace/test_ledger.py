@@ -152,6 +152,14 @@ def test_a_workspace_at_its_limit_gets_no_subscriptions_but_its_requests_run():
         until(tenant.has_room_again)
 
 
+def test_field_sets_stop_at_the_limit_of_their_workspace():
+    with start_process(shards=2) as node:
+        tenant, fields = Workspace(node, "SPREAD", "BYTES", "1mb"), [f"{field:020000}" for field in range(25)]
+        replies = [c.call_raw("HIMPORT", "PREPARE", i, *fields) for c in [tenant.client() for _ in range(4)] for i in range(20)]
+        assert replies[0] == b"+OK\r\n" and replies[-1].startswith(b"-OOM")
+        assert int(info(tenant.admin, "work_memory_workspaces")) < 24 * MIB
+
+
 def test_connections_that_have_gone_leave_nothing_in_their_account():
     """Only the scratch memory of the shards stays, and that does not grow with use."""
     with start_process(shards=2) as node:
