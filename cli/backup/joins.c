@@ -29,7 +29,7 @@ struct join {
 struct gap {
     int64_t from_us, until_us;
     struct slot_set slots;
-    char base[BACKUP_NAME_BYTES]; /* Of the joined part. */
+    char base[BACKUP_NAME_BYTES]; /* The base backup of the joined part. */
     double since_s;
     bool was_reported;
 };

@@ -263,7 +263,7 @@ struct request {
     struct bytes prefix;
     struct buf *names, *token;
     bool may_pass; /* The request failed, but a retry may succeed. */
-    long status;   /* Of the last answer. */
+    long status;   /* The HTTP status of the last response. */
 };
 
 static bool is_one_of(const char *code, const char *list)

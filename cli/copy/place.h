@@ -17,7 +17,7 @@
          e = (void *)((uint8_t *)e + event_size(e)))
 
 struct place {
-    uint64_t number;    /* Of the last batch. */
+    uint64_t number;    /* The last batch's number. */
     uint64_t equal_ms;  /* The standby has all that its source had then, by the wall clock. */
     struct buf cursor;  /* For CDC.READ. */
     struct buf members; /* Addresses of the source's nodes, each followed by a blank. */

@@ -6,8 +6,9 @@
 #include "cli/copy/sink.h"
 #include "shard/base/ancestry.h"
 
-#define SITE_UNNAMED "other"           /* The site name used for a source that has no site roles. */
-#define STANDBY_PREFIX "moon-standby-" /* Of a standby's CDC slot and of its user, at the source. */
+#define SITE_UNNAMED "other" /* The site name used for a source that has no site roles. */
+/* Begins the names of a standby's CDC slot and of its user at the source. */
+#define STANDBY_PREFIX "moon-standby-"
 struct site {
     bool is_kept, is_standby, is_closed, has_misnamed_letters;
     bool has_notes,

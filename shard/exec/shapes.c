@@ -11,7 +11,7 @@
 
 #define SETS 32u
 #define WAYS 8u
-#define READ_BYTES_MAX (64u << 10) /* Of one argument. */
+#define READ_BYTES_MAX (64u << 10) /* The limit applies to each argument. */
 #define READ_ARGS_MAX 128u
 
 static struct set {

@@ -12,7 +12,7 @@
 #include "shard/base/rng.h"
 #include "shard/base/xxh3.h"
 
-#define OUTCOMES_MAX 32768u /* Of all workers together. */
+#define OUTCOMES_MAX 32768u /* All workers share this limit. */
 #define OUTCOME_KEPT_MS 60000u
 #define REPLY_KEPT_BYTES (64u << 10)
 #define IDLE_GRACE_MS 2000u /* txn.c rolls an idle transaction back first, and counts it. */

@@ -55,7 +55,7 @@ static inline struct all_named *named__of(const struct worker *w)
     return module_state(w, named_txn);
 }
 
-struct cost { /* Of a transaction, for QUERY STATS. */
+struct cost { /* What a transaction has cost, for QUERY STATS. */
     struct shape shape;
     uint64_t ticks;
 };
