@@ -112,7 +112,10 @@ static void run_prepare(struct call *call)
                                  "remove some with HIMPORT DISCARD");
         return;
     }
-    if (!account_has_room(c->unread.tenant, (int64_t)len)) {
+    /* A full buffer doubles. */
+    size_t more = 2 * sizeof(uint32_t) + call->argv[2].len + len;
+    if (all->row.len + more > all->row.cap &&
+        !account_has_room(c->unread.tenant, (int64_t)(all->row.cap + more))) {
         reply_error(call->reply, ERR_BUDGET);
         return;
     }

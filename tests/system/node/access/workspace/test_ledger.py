@@ -157,7 +157,7 @@ def test_field_sets_stop_at_the_limit_of_their_workspace():
         tenant, fields = Workspace(node, "SPREAD", "BYTES", "1mb"), [f"{field:020000}" for field in range(25)]
         replies = [c.call_raw("HIMPORT", "PREPARE", i, *fields) for c in [tenant.client() for _ in range(4)] for i in range(20)]
         assert replies[0] == b"+OK\r\n" and replies[-1].startswith(b"-OOM")
-        assert int(info(tenant.admin, "work_memory_workspaces")) < 24 * MIB
+        assert int(info(tenant.admin, "work_memory_workspaces")) < 20 * MIB
 
 
 def test_connections_that_have_gone_leave_nothing_in_their_account():
