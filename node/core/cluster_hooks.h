@@ -53,6 +53,9 @@ extern const struct one_address_hooks {
     bool (*is_standalone)(const struct conn *c);
     /* Returns the error for a command that a proxy-mode client's script may not call, or NULL. */
     const char *(*refuses_call)(const struct worker *w, const struct request *rq);
+    /* Runs the SCAN of such a client's script or MULTI on the held shards, or on s if `held` is NULL. */
+    void (*scan_in_place)(struct shard *s, struct cross *held, const struct request *rq,
+                          struct reply *reply);
     /* Returns the id of the client for which that connection stands, or else its own. Any thread may
      * call it. */
     uint64_t (*client_id)(uint64_t conn_id);

@@ -26,10 +26,6 @@ static inline bool acl_may_all(uint16_t user)
     return acl_free[user];
 }
 
-/* A bit of session.access, in addition to those of enum exec_access. The client is in proxy mode
- * and sees the cluster as one server. */
-#define ACCESS_ONE_ADDRESS 4u
-
 enum reply_mode {
     REPLY_ON,
     REPLY_OFF,

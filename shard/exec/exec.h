@@ -78,9 +78,10 @@ struct exec_move {
 
 /* Per-client options for key access. */
 enum exec_access {
-    ACCESS_NO_TOUCH = 1, /* CLIENT NO-TOUCH: reads do not update LRU/LFU. */
-    ACCESS_EXPIRED = 2,  /* CLIENT IMPORT-SOURCE: expired keys remain visible. */
-    ACCESS_FIELDS = 32,  /* Set only inside exec_read_fields() and exec_open_fields(). */
+    ACCESS_NO_TOUCH = 1,    /* CLIENT NO-TOUCH: reads do not update LRU/LFU. */
+    ACCESS_EXPIRED = 2,     /* CLIENT IMPORT-SOURCE: expired keys remain visible. */
+    ACCESS_ONE_ADDRESS = 4, /* The client is in proxy mode, and sees the cluster as one server. */
+    ACCESS_FIELDS = 32,     /* Set only inside exec_read_fields() and exec_open_fields(). */
     /* The command comes from Redis's AOF or replication stream, where it succeeded. */
     ACCESS_FOREIGN = 64,
     ACCESS_SCOPED = 128, /* WS AUTH: key names carry a prefix that the client does not see. */

@@ -303,7 +303,9 @@ static void run_placed(struct script *s, const struct request *rq, struct reply 
         return;
     }
     sh->run.in_script = true;
-    if (cross == NULL)
+    if (unlikely(rq->spec->proxy == VIA_SCAN) && (rq->access & ACCESS_ONE_ADDRESS))
+        script__host()->scan_cluster(sh, cross, rq, reply);
+    else if (cross == NULL)
         shard_run(sh, rq, reply);
     else if (rq->spec->spread >= SPREAD_EVERY_SUM)
         script__host()->run_spread(cross, rq, reply);

@@ -43,6 +43,9 @@ struct script_host {
     /* Runs a command that covers all shards, such as KEYS, or that must find its shard, such as
      * SCAN. */
     void (*run_spread)(struct cross *s, const struct request *rq, struct reply *reply);
+    /* Runs SCAN with the cursors of the one address. `held` is NULL if the script has only s. */
+    void (*scan_cluster)(struct shard *s, struct cross *held, const struct request *rq,
+                         struct reply *reply);
     /* The script on s needs keys on these shards, which it does not hold. Returns true if they were
      * added to s->run.cross, where they stay until the script ends. Returns false if they are not
      * available. If `may_repeat` is set, the script must then end, and its caller runs it again. */

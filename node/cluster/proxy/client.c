@@ -198,6 +198,7 @@ const struct one_address_hooks one_address = {.searches_other_nodes = proxy_sear
                                               .is_asked_for = proxy_is_asked_for,
                                               .is_standalone = proxy_is_standalone,
                                               .refuses_call = proxy_refuses_call,
+                                              .scan_in_place = proxy_scan_in_place,
                                               .client_id = proxy_client_id,
                                               .shows_blocked = proxy_shows_blocked,
                                               .watches = proxy_watches,

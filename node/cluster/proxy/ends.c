@@ -117,6 +117,14 @@ static void take_kept(struct fragment *f, const struct request *rq, struct readi
     fragment__add_command(f, argv, rq->argc);
 }
 
+bool ends__are_named(struct worker *w, const struct request *rq)
+{
+    struct arena_mark mark = arena_mark(&w->args);
+    bool are_named = rq->spec->spread == SPREAD_WAIT_READ && reading_of(&w->args, rq).keys > 0;
+    arena_rewind(&w->args, mark);
+    return are_named;
+}
+
 void ends__pin(struct proxy_job *j, const struct request *rq, struct bytes kept)
 {
     struct arena *arena = &j->client->worker->args;

@@ -478,6 +478,7 @@ void written__follow_map(struct worker *w);
 enum proxy_verdict written__wait(struct conn *c, const struct request *rq);
 
 /* ---- Blocking reads from the end of a stream or series (ends.c). */
+bool ends__are_named(struct worker *w, const struct request *rq);
 /* Makes the new job of that request name positions instead of "$" and "+". If the request has already been
  * blocked on this node, `kept` is what it has kept there. */
 void ends__pin(struct proxy_job *j, const struct request *rq, struct bytes kept);
@@ -593,11 +594,14 @@ struct scan_step {      /* One call of a SCAN, which goes to one group. */
     uint64_t cursor;    /* The client's cursor, or that of the start if it is outdated. */
     uint16_t slot;      /* A slot of the group. */
     struct bytes *argv; /* The command with the node's own cursor. */
+    uint32_t replica;   /* Set by the caller: 0, or the tag of the replica that scans in place. */
 };
 /* Returns NULL, or the error. */
 const char *cluster_scan__step(const struct slotmap *m, const struct request *rq,
                                struct arena *arena, struct scan_step *out);
 uint64_t cluster_scan__next(const struct slotmap *m, struct scan_step step, uint64_t node_cursor);
+void proxy_scan_in_place(struct shard *s, struct cross *held, const struct request *rq,
+                         struct reply *reply);
 
 /* ---- Leaving out keys that this node holds but does not own (foreign.c). */
 bool *foreign__slots_of(const struct exec *x); /* Implements workspace_foreign_slots. */

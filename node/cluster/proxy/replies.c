@@ -299,7 +299,9 @@ void replies__scan(struct proxy_job *j, struct reply *r)
         return;
     }
     reply_array(r, 2);
-    reply_bulk_i64(r, (int64_t)cluster_scan__next(
-                          j->map, (struct scan_step){j->cursor, j->fragments->slot, NULL}, cursor));
+    reply_bulk_i64(
+        r,
+        (int64_t)cluster_scan__next(
+            j->map, (struct scan_step){.cursor = j->cursor, .slot = j->fragments->slot}, cursor));
     replies__keys(j, r);
 }

@@ -36,7 +36,10 @@ static struct proxy_job *job_for(struct conn *c, const struct request *rq, struc
         flags |= JOB_NEARBY;
     if (rq->spec->spread == SPREAD_JOB) flags |= JOB_IN_SLICES;
     if (leaves_receipt(c, rq)) flags |= JOB_HAS_RECEIPT;
-    proxy__count(c->worker, WAY_FORWARDED);
+    if (unlikely(keys.apart) && across_is_on(c) && ends__are_named(c->worker, rq))
+        flags |= JOB_TAKEN_BACK;
+    else
+        proxy__count(c->worker, WAY_FORWARDED);
     struct proxy_job *j = job__new(c, flags, replies__first);
     fragment__add_request(job__add(j, keys), rq);
     if (unlikely(rq->spec->spread == SPREAD_WAIT_READ || rq->spec->spread == SPREAD_JOB))
@@ -128,6 +131,11 @@ static enum proxy_verdict by_keys(struct conn *c, const struct request *rq)
     enum way way = way__of(c, &n);
     if (likely(way == WAY_HERE || way == WAY_FORWARDED))
         return to_one_primary(c, rq, n.keys, way == WAY_HERE);
+    /* An attempt waits for a slot that moves, so a job finds the ends of the streams before it. */
+    if (way == WAY_ACROSS && ends__are_named(c->worker, rq)) {
+        if (route__may_start(c, rq, false)) job__submit(job_for(c, rq, n.keys));
+        return PROXY_TAKEN;
+    }
     if (way == WAY_ACROSS) {
         if (route__may_start(c, rq, route__only_applies(c))) across_start(c, rq);
         return PROXY_TAKEN;
@@ -271,8 +279,11 @@ static enum proxy_verdict in_one_group(struct conn *c, const struct request *rq)
 static enum proxy_verdict scan(struct conn *c, const struct request *rq)
 {
     if (!(c->flags & CONN_MULTI)) return cluster_scan__start(c, rq);
-    return across_is_on(c) && across_covers(c, rq) ? PROXY_QUEUE
-                                                   : route__refuse(c, rq, NOT_IN_MULTI);
+    const struct slotmap *m = c->worker->map;
+    bool may_queue = across_is_on(c) ? across_covers(c, rq)
+                                     : proxy_is_one_address(c) && route__is_one_group(m) &&
+                                           m->level >= LEVEL_0_4;
+    return may_queue ? PROXY_QUEUE : route__refuse(c, rq, NOT_IN_MULTI);
 }
 
 static const struct rule {

@@ -462,7 +462,10 @@ static void run_data(struct worker *w, struct conn *c, const struct entry *e, st
         ask_run_held(c, &rq, &reply);
     } else {
         (void)module_steps.admit_call[CALL_TRACKING](w, &rq, false);
-        dispatch_run_held(&w->cross, &rq, &reply);
+        if (unlikely(e->spec->proxy == VIA_SCAN) && (rq.access & ACCESS_ONE_ADDRESS))
+            one_address.scan_in_place(&w->shard, &w->cross, &rq, &reply);
+        else
+            dispatch_run_held(&w->cross, &rq, &reply);
     }
     if (unlikely(reply.errored)) {
         struct bytes said = bytes_view(out->data + start, out->len - start);

@@ -289,10 +289,17 @@ bool script_run_here(struct shard *s, const struct request *rq, struct reply *re
     return true;
 }
 
+static void scan_cluster(struct shard *s, struct cross *held, const struct request *rq,
+                         struct reply *reply)
+{
+    one_address.scan_in_place(s, held, rq, reply);
+}
+
 struct script_host script_host = {.find = commands_find,
                                   .find_sub = commands_find_sub,
                                   .refuse = admit_call,
                                   .run_spread = dispatch_run_held,
+                                  .scan_cluster = scan_cluster,
                                   .widen = script_widen,
                                   .commits = script_commits,
                                   .set_busy = busy_set,

@@ -113,6 +113,34 @@ def test_a_scripts_scan_of_one_slot_refuses_the_cursor_of_a_plain_scan(nodes, wh
     assert "only the cursors that it has returned to a script" in (node.error(*script, plain, pattern) or "")
 
 
+SCANS = {"plain": lambda client, cursor: client.call("SCAN", cursor, "COUNT", 50),
+         "script": lambda client, cursor: client.call("EVAL", "return redis.call('SCAN', ARGV[1], 'COUNT', 50)", 0, cursor),
+         "MULTI": lambda client, cursor: client.pipeline([("MULTI",), ("SCAN", cursor, "COUNT", 50), ("EXEC",)])[-1][0]}
+
+
+@pytest.mark.parametrize("shards", [1, 3])
+def test_a_scan_misses_nothing_while_the_cluster_shrinks_to_one_group_and_grows(shards):
+    keys = {b"key%d" % n for n in range(2000)}
+    with start_cluster(primaries=2, shards=shards, args=PROXY) as cluster, cluster.nodes[0].client() as client:
+        cluster.wait_ok()
+        kept, other = cluster.nodes
+        client.pipeline([("SET", key, 1) for key in keys])
+        for source, target in ((other, kept), (kept, other)):
+            begun = [(scan, *scan(client, 0)) for scan in SCANS.values()]
+            move_slots(source, target, SLOTS // 2, SLOTS - 1)
+            for scan, cursor, found in begun:
+                seen = set(found)
+                while cursor != b"0":
+                    cursor, found = scan(client, cursor)
+                    seen |= set(found)
+                assert seen == keys
+            cursor, seen, turns = 0, [], itertools.cycle(SCANS.values())
+            while cursor != b"0" and len(seen) <= len(keys):
+                cursor, found = next(turns)(client, cursor)
+                seen += found
+            assert sorted(seen) == sorted(keys)
+
+
 def test_clusterscan_misses_no_key_that_a_rule_moves_behind_it(nodes):
     groups, front = nodes
     prefix = next(prefix for n in NUMBERS if slot_of(prefix := f"behind{n}:") < 100)
@@ -189,6 +217,25 @@ def test_a_blocked_reader_skips_nothing(nodes, change, is_local, read, add):
             writer.client().pipeline([("MULTI",), words(add, 2002), words(add, 3003), ("EXEC",)])
         reply = reader.read_raw()
     assert b"2002" in reply and b"1001" not in reply
+
+
+@pytest.mark.parametrize("has_left", [False, True], ids=["key stays", "key has left"])
+def test_a_reader_across_nodes_that_begins_during_a_move_key_by_key_skips_nothing(nodes, has_left):
+    (groups, front), key = nodes, new_key()
+    source, target, other = serving(groups[0]), serving(groups[1]), apart(key)[2]
+    front.client().pipeline([("XADD", name, 1001, "n", 1) for name in (key, other)])
+    target.call("CLUSTER", "SETSLOT", slot_of(key), "IMPORTING", source.id)
+    source.call("CLUSTER", "SETSLOT", slot_of(key), "MIGRATING", target.id)
+    migrate = ("MIGRATE", "127.0.0.1", target.port, key, 0, 60000)
+    if has_left:
+        source.call(*migrate)
+    with front.client() as reader:
+        reader.send(encode(["XREAD", "BLOCK", 3000, "STREAMS", key, other, "$", "$"]))
+        let_pass(0.5, "the reader begins, and has to wait for the move")
+        front.call("XADD", key, 2002, "n", 1)
+        source.call(*migrate)
+        target.call("CLUSTER", "SETSLOT", slot_of(key), "NODE", target.id)
+        assert value_of(reader.read_raw()) == [[key.encode(), [[b"2002-0", [b"n", b"1"]]]]]
 
 
 @pytest.mark.parametrize("resp", [2, 3])
