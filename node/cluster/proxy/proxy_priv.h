@@ -350,6 +350,7 @@ struct proxy_worker {
     uint64_t map_version, layout, marks;
     uint64_t map_seen_ms; /* When that map was first seen. */
     struct written own;   /* This node's group in that map. */
+    uint32_t owners;      /* The number of its groups that have slots. */
     struct proxy_job *spare_jobs;
     uint32_t spare_jobs_count;
     uint64_t upstreams;

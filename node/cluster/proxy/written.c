@@ -53,18 +53,6 @@ static void note_own_writes(struct conn *c, void *own)
     if (!topo_id_is_none(((const struct written *)own)->group)) written__add(proxy__client(c), own);
 }
 
-void written__follow_map(struct worker *w)
-{
-    struct written *own = &((struct proxy_worker *)module_state(w, proxy))->own,
-                   now = {.history = 0};
-    uint16_t group = w->map->nodes[w->map_me].group;
-    if (group != SLOTMAP_NONE) now = state_of(w->map, &w->map->groups[group]);
-    if (!topo_id_equal(now.group, own->group) || now.history != own->history ||
-        now.slots != own->slots)
-        worker_each_conn(w, note_own_writes, own);
-    *own = now;
-}
-
 static const struct slotmap_group *group_of(const struct slotmap *m, const struct written *w)
 {
     uint16_t group = slotmap_group_find(m, w->group);
@@ -79,6 +67,43 @@ static bool may_be_lost(const struct slotmap *m, const struct written *w)
     if (g->history != w->history) return g->history - w->history > g->lossless;
     return !w->is_confirmed && m->nodes[g->primary].info.incarnation != w->incarnation &&
            (g->members_count == 1 || g->mode == TOPO_ASYNC);
+}
+
+/* A group that has handed over all its slots may leave the map, and then could vouch for nothing. So the
+ * remaining groups answer for its writes. */
+static void pass_writes_on(struct conn *c, void *unused)
+{
+    struct proxy_client *p = proxy__of(c);
+    const struct slotmap *m = c->worker->map;
+    bool has_passed = false;
+    (void)unused;
+    if (p == NULL || p->knows_of_loss) return;
+    EACH_IN (struct written, w, &p->written) {
+        const struct slotmap_group *g = group_of(m, w);
+        if (g != NULL && g->slots_count == 0 && !w->is_confirmed && !may_be_lost(m, w))
+            has_passed = w->is_confirmed = true;
+    }
+    if (!has_passed) return;
+    EACH_OWNER (g, m)
+        written__note(p, m, (uint16_t)(g - m->groups));
+}
+
+void written__follow_map(struct worker *w)
+{
+    struct proxy_worker *pw = module_state(w, proxy);
+    struct written now = {.history = 0};
+    uint16_t group = w->map->nodes[w->map_me].group;
+    uint32_t owners = 0;
+    if (group != SLOTMAP_NONE) now = state_of(w->map, &w->map->groups[group]);
+    if (!topo_id_equal(now.group, pw->own.group) || now.history != pw->own.history ||
+        now.slots != pw->own.slots)
+        worker_each_conn(w, note_own_writes, &pw->own);
+    pw->own = now;
+    EACH_OWNER (g, w->map)
+        owners++;
+    if (owners < pw->owners && w->map->slots_count == SLOT_COUNT)
+        worker_each_conn(w, pass_writes_on, NULL);
+    pw->owners = owners;
 }
 
 static bool may_have_moved(const struct slotmap *m, const struct written *w)

@@ -276,6 +276,17 @@ def test_wait_asks_the_group_to_which_a_write_has_moved(nodes):
             assert client.call("WAIT", 1, 100) == 0
 
 
+def test_wait_confirms_a_write_whose_group_has_left_the_cluster():
+    with start_cluster(primaries=2, appendonly="yes", args=PROXY) as cluster, cluster.nodes[0].client() as client:
+        cluster.wait_ok()
+        kept, other = cluster.nodes
+        client.call("SET", apart("left")[2], 1)
+        move_slots(other, kept, SLOTS // 2, SLOTS - 1)
+        soon(lambda: not kept.error("CLUSTER", "FORGET", other.id))
+        soon(lambda: other.id not in kept.text("CLUSTER", "NODES"))
+        assert client.call("WAITAOF", 1, 0, 0) == [1, 0]
+
+
 @pytest.mark.parametrize("wait", [("WAIT", 1, 0), ("WAITAOF", 1, 0, 0)], ids=["WAIT", "WAITAOF"])
 @pytest.mark.parametrize("mode", ["async", "sync"])
 def test_wait_confirms_nothing_that_a_failover_may_have_dropped(wait, mode):
