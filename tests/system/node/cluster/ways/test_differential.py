@@ -1,7 +1,7 @@
 """Random pipelines, MULTIs and scripts get the same replies from a cluster under faults as from one node, with or without each shortcut.
 
 Each client has keys of its own, so its replies do not depend on the others. All read some constants, and raise one counter. The groups are in
-sync mode, and the clients' node has no keys and never fails, so no reply may be an error that one node does not give."""
+sync mode, and the clients' node never fails, so no reply may be an error that one node does not give."""
 import concurrent.futures
 import itertools
 import random
@@ -125,10 +125,12 @@ class Comparison:
             assert self.front.call("GET", "hot") == theirs.call("GET", "hot")
 
 
-@pytest.fixture(scope="module", name="both")
-def fixture_both():
+@pytest.fixture(scope="module", name="both", params=["without keys", "with keys"])
+def fixture_both(request):
+    """The clients' node is in no group, or the primary of the first."""
     with start_cluster(primaries=3, replicas=1, shards=2, appendonly="yes", args=PROXY) as cluster, start_moon() as single:
-        groups, front = groups_of(cluster), cluster.add()
+        groups = groups_of(cluster)
+        front = serving(groups[0]) if request.param == "with keys" else cluster.add()
         cluster.settle()
         for group in groups:
             set_mode(group, "sync")
@@ -139,7 +141,7 @@ def fixture_both():
 
 
 def kill(groups, _):
-    group = random.choice(groups)
+    group = random.choice(groups[1:])
     primary = in_sync(group)[0]
     primary.kill()
     serving(group)
@@ -148,7 +150,7 @@ def kill(groups, _):
 
 
 def replace(groups, _):
-    group = random.choice(groups)
+    group = random.choice(groups[1:])
     replica = in_sync(group)[1]
     hand_over(replica)
     soon(lambda: serving(group) is replica)
@@ -184,7 +186,7 @@ def compare(both, name, faults):
 
 def test_every_reply_is_that_of_one_node(both):
     ways = compare(both, "all", [kill, replace, move, add_rule, kill])
-    assert ways == {"way_forwarded", "way_across", "way_pipeline_read", "way_pipeline_claimed", "way_taken_back"}
+    assert ways - {"way_here"} == {"way_forwarded", "way_across", "way_pipeline_read", "way_pipeline_claimed", "way_taken_back"}
 
 
 @pytest.mark.parametrize("shortcut, unused", [("batch", "way_pipeline_claimed"), ("peek", "way_pipeline_read"), ("line", None), ("in-place", None),
