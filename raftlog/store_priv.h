@@ -1,4 +1,4 @@
-/* raftlog/store_priv.h: a member's files (docs/internals/formats/raftlog.md), and the queue through
+/* raftlog/store_priv.h: a member's files (raftlog/FORMAT.md), and the queue through
  * which they are written. The store deals in indexes, terms and bytes, and does not depend on
  * libraft.
  *

@@ -1,5 +1,5 @@
 /* cli/backup/manifest.h: a backup's manifest, and its text format
- * (docs/internals/formats/backup.md). A backup has one part for each group: the checkpoint and WAL
+ * (cli/backup/FORMAT.md). A backup has one part for each group: the checkpoint and WAL
  * of one member, in segments. A piece of the archive has the same form. A stamp is a time in a
  * member's WAL, which never goes back (shard/base/steady.h). All other times are wall-clock times,
  * as users give them. These are pure functions. */

@@ -1,4 +1,4 @@
-/* cli/copy/place.c: see place.h, and docs/internals/formats/standby.md for the bytes. */
+/* cli/copy/place.c: see place.h, and node/data/site/FORMAT.md for the bytes. */
 #include "cli/copy/place.h"
 
 #include <stdio.h>

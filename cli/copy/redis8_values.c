@@ -1,5 +1,5 @@
 /* Rewrites suggestions and vector sets as Redis stores them (for_redis8.h). Moon keeps suggestions in a sorted set
- * (engines/search/query/suggest.c), and writes a vector set as its effects (docs/internals/formats/engine-values.md).
+ * (engines/search/query/suggest.c), and writes a vector set as its effects (engines/FORMAT.md).
  * engines/vset/foreign.c shows Redis's layout of a vector set. */
 #include <ctype.h>
 #include <math.h>

@@ -1,6 +1,6 @@
 /* cluster/bus/bus.h: the cluster bus, which keeps links between the nodes and carries messages
  * over them. These links carry only control messages, which never wait behind bulk data (see
- * bulk.h). docs/internals/formats/bus.md describes the protocol.
+ * bulk.h). cluster/bus/FORMAT.md describes the protocol.
  *
  * A peer is a node that we want a link to. It is dialled, and redialled with back-off, until it
  * is removed; with bus_set_on_demand(), only while it is needed.

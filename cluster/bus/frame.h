@@ -1,5 +1,5 @@
 /* cluster/bus/frame.h: encodes and decodes the frames of the bus, and splits long messages into
- * fragments. It does no I/O; the control thread feeds it. docs/internals/formats/bus.md
+ * fragments. It does no I/O; the control thread feeds it. cluster/bus/FORMAT.md
  * describes the format. */
 #ifndef MOON_CLUSTER_BUS_FRAME_H
 #define MOON_CLUSTER_BUS_FRAME_H

@@ -1,6 +1,6 @@
 /* cluster/bus/hello.h: the handshake that opens a link: its messages, and the state machine (a
  * "talk") that both nodes run until each has authenticated the other. It does no I/O; the
- * control thread feeds it. docs/internals/formats/bus.md describes the messages and their order. */
+ * control thread feeds it. cluster/bus/FORMAT.md describes the messages and their order. */
 #ifndef MOON_CLUSTER_BUS_HELLO_H
 #define MOON_CLUSTER_BUS_HELLO_H
 

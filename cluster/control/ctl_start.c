@@ -87,7 +87,7 @@ static enum rc settle_node(struct ctl *c, char *why, size_t why_bytes)
     c->opts.lacks_wal = false;
     if (rc != RC_OK || ctl__says(c, &node->info)) return rc;
     /* A node that is alone keeps its incarnation, since no peer could confuse one run with
-     * another (docs/adr/0008). */
+     * another (cluster/DESIGN.md). */
     struct topo_node_update update = {.node = ctl__info(c, node->info.incarnation)};
     return propose_now(c, TOPO_NODE_UPDATE, &update, why, why_bytes);
 }

@@ -1,5 +1,5 @@
 /* cluster/control/large.h: the size above which a cluster accepts a little delay in return for
- * less traffic and work per node. docs/adr/0033-voters-watch-large-clusters.md explains what
+ * less traffic and work per node. cluster/DESIGN.md explains what
  * changes and why. */
 #ifndef MOON_CLUSTER_CONTROL_LARGE_H
 #define MOON_CLUSTER_CONTROL_LARGE_H

@@ -3,7 +3,7 @@
  * knew, so a restarted node can find its peers before there is a leader. Replacing the file is
  * also the commit point for joining or leaving a cluster.
  *
- * Only the ctl's thread uses it. docs/internals/formats/raftlog.md describes the format. */
+ * Only the ctl's thread uses it. raftlog/FORMAT.md describes the format. */
 #ifndef MOON_CLUSTER_CONTROL_MEMBER_FILE_H
 #define MOON_CLUSTER_CONTROL_MEMBER_FILE_H
 

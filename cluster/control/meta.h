@@ -1,6 +1,6 @@
 /* cluster/control/meta.h: the messages of meta.proto as structs. Control threads exchange them
  * on the META and HEALTH channels of the bus. The type numbers are part of the protocol; see
- * docs/internals/formats/bus.md. */
+ * cluster/bus/FORMAT.md. */
 #ifndef MOON_CLUSTER_CONTROL_META_H
 #define MOON_CLUSTER_CONTROL_META_H
 

@@ -1,7 +1,7 @@
 /* cluster/failover/failover.h: the failover protocol as one member of a group (a primary and its
  * replicas) runs it: heartbeats, leases, the in-sync set and promotion.
  * docs/operating/failover.md describes it for users, and
- * docs/adr/0019-replicas-promote-themselves.md explains why it is safe.
+ * cluster/failover/DESIGN.md explains why it is safe.
  *
  * It is a state machine without a clock, socket or disk, so the node and the simulator run the
  * same code. Its inputs are the topology, heartbeats, the data plane's report and the time. Its

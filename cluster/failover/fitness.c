@@ -3,7 +3,7 @@
  * replica that is neither. If there is none, it stays.
  *
  * These rules only choose when a handover or a promotion begins. They never shorten a lease, so
- * safety does not depend on them. docs/adr/0214-one-verdict.md gives the reasons. */
+ * safety does not depend on them. cluster/failover/DESIGN.md gives the reasons. */
 #include "cluster/failover/failover_priv.h"
 
 #include "shard/base/planted.h"

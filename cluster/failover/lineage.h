@@ -2,7 +2,7 @@
  * replication stream it comes from, and its offsets in that stream. Each member keeps it in its
  * WAL, so it describes the data that is really on disk, even after the disk was emptied, truncated
  * or rolled back. The functions are pure; any thread may call them.
- * docs/adr/0180-copies-prove-their-lineage.md gives the reasons. */
+ * cluster/failover/DESIGN.md gives the reasons. */
 #ifndef MOON_CLUSTER_FAILOVER_LINEAGE_H
 #define MOON_CLUSTER_FAILOVER_LINEAGE_H
 

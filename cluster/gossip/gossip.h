@@ -1,6 +1,6 @@
 /* cluster/gossip/gossip.h: spreads information that needs no consensus to all nodes: each node's
  * vitals (its load, memory and health figures) and suspicions that a node has failed. Each node
- * pulls changes from a few others; docs/adr/0050-gossip-is-pulled.md explains why.
+ * pulls changes from a few others; cluster/DESIGN.md explains why.
  *
  * It has no clock or socket of its own, so the simulator runs the same code. All calls come from
  * the control thread. */

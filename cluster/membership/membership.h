@@ -3,7 +3,7 @@
  *
  * Nodes keep a link to each other and exchange status messages. Only a few of them vote; the
  * others are observers, to which the leader pushes committed entries.
- * docs/adr/0016-membership.md gives the reasons.
+ * cluster/DESIGN.md gives the reasons.
  *
  * A node is alone, joining (join.c), an observer, a learner, a voter or forgotten. It gains and
  * loses a vote by way of being a learner, unless it is dead.

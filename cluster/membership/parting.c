@@ -7,7 +7,7 @@
  * gives way: its nodes stop, set their data aside, and take the other side's topology.
  *
  * A clone of a running node is refused, and stops for good once the original has answered a probe.
- * docs/adr/0240-ancestry.md gives the reasons. */
+ * cluster/failover/DESIGN.md gives the reasons. */
 #include "cluster/membership/parting.h"
 
 #include "cluster/agent/items.h"

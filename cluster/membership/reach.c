@@ -4,7 +4,7 @@
  * Each status carries the sender's clock and echoes the receiver's. That shows whether a link works
  * in both directions, and gives its round trip time without a message of its own. Time in which
  * either process was paused is left out: that is the node's fault, and not the link's.
- * docs/adr/0214-one-verdict.md gives the reasons. */
+ * cluster/failover/DESIGN.md gives the reasons. */
 #include <stdlib.h>
 
 #include "cluster/control/loop_priv.h"

@@ -1,5 +1,5 @@
 /* cluster/topology/entry.h: the entries of the Raft log as structs, and their encoding. Any
- * thread may use them. docs/internals/formats/topology.md gives the preconditions and the effect
+ * thread may use them. cluster/topology/FORMAT.md gives the preconditions and the effect
  * of each entry type; the refusal texts are in the file that applies it (nodes.c, groups.c,
  * slots.c or items.c).
  *

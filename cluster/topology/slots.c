@@ -189,7 +189,7 @@ static bool refuse_owner(struct change *c, const struct topo_slot_assign *b, uin
 }
 
 /* Raises the epochs of the groups that lose and gain slots. It is not called for slots that had
- * no owner, because there is no previous owner to fence (docs/adr/0005). */
+ * no owner, because there is no previous owner to fence (cluster/DESIGN.md). */
 static void bump_epochs(struct topo_group *source, struct topo_group *target)
 {
     source->epoch++;

@@ -5,7 +5,7 @@
  *
  * Records are ordered by type, and within a type by key, so a state has exactly one snapshot.
  * Restoring accepts no other encoding: it hashes the state that it has read and compares that
- * with the hash of the input. docs/internals/formats/topology.md describes every field. */
+ * with the hash of the input. cluster/topology/FORMAT.md describes every field. */
 #include "cluster/topology/topology_priv.h"
 
 #include "shard/base/codec.h"

@@ -1,4 +1,4 @@
-/* engines/array/effects.h: the key type, and the effects that change an array (docs/internals/formats/engine-values.md). */
+/* engines/array/effects.h: the key type, and the effects that change an array (engines/FORMAT.md). */
 #ifndef MOON_ARRAY_EFFECTS_H
 #define MOON_ARRAY_EFFECTS_H
 

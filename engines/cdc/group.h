@@ -1,4 +1,4 @@
-/* engines/cdc/group.h: what the members of a group share about their change stream (docs/adr/0061).
+/* engines/cdc/group.h: what the members of a group share about their change stream (node/data/DESIGN.md).
  *
  * The primary divides the stream by ticks: records on all shards at once, which reach the replicas
  * like any write. So a tick names the same state on every member, and is a position that survives a
@@ -14,7 +14,7 @@
 
 struct shard;
 
-enum { /* The kinds of WAL records besides CDC_IMAGE; see docs/internals/formats/cdc.md. */
+enum { /* The kinds of WAL records besides CDC_IMAGE; see engines/cdc/FORMAT.md. */
        CDC_TICK = 2,
        CDC_STATE = 3,
        CDC_MOVE_BEGINS = 4,

@@ -1,7 +1,7 @@
 /* engines/json/value.h: the binary encoding of a JSON value, and functions that read it. Any thread
  * may read a value while no thread changes it.
  *
- * A value is a tag and a payload (docs/internals/formats/engine-values.md). A *flat* value has all
+ * A value is a tag and a payload (engines/FORMAT.md). A *flat* value has all
  * of its content inline: the parser makes such values, and the WAL holds them. In a document, a
  * string or container of more than JSON_PACKED_MAX bytes is *large*: its tag is followed by the
  * root of a tree (tree.h). A flat value never contains a large one. */

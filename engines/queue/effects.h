@@ -1,4 +1,4 @@
-/* engines/queue/effects.h: the encoding of a queue's effects (docs/internals/formats/queue.md). */
+/* engines/queue/effects.h: the encoding of a queue's effects (engines/queue/FORMAT.md). */
 #ifndef MOON_QUEUE_EFFECTS_H
 #define MOON_QUEUE_EFFECTS_H
 

@@ -5,7 +5,7 @@
  * which are large byte arrays that start as zeros. The common code saves, restores and freezes
  * both, so each kind of sketch supplies only its head and its operations. An effect is a sequence
  * of operations (ops.h): a head, a piece of a plane, or an update such as "add this item"
- * (docs/internals/formats/sketches.md). */
+ * (engines/sketch/FORMAT.md). */
 #ifndef MOON_SKETCH_SKETCH_H
 #define MOON_SKETCH_SKETCH_H
 

@@ -11,7 +11,7 @@
 const char *temporal_retain_fault(struct bytes prefix, struct bytes ms, int64_t *ms_out);
 #define ERR_AS_OF "ERR AS_OF takes a Unix time in milliseconds, as TEMPORAL.SNAPSHOT_AT returns it"
 
-enum temporal_record { /* See docs/internals/formats/temporal.md. */
+enum temporal_record { /* See engines/temporal/FORMAT.md. */
                        /* Its arguments are the prefix, the retention (0 removes it), the horizon,
                         * and perhaps an index. */
                        TEMPORAL_RULE = 1,

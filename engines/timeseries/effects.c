@@ -1,4 +1,4 @@
-/* The key type of a time series, and the operations that change one (docs/internals/formats/timeseries.md). Their bytes may be a
+/* The key type of a time series, and the operations that change one (engines/timeseries/FORMAT.md). Their bytes may be a
  * client's, so each is checked. An operation that fails changes nothing. */
 #include <math.h>
 

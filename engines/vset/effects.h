@@ -1,4 +1,4 @@
-/* engines/vset/effects.h: the key type, and the effects that change a set (docs/internals/formats/engine-values.md). */
+/* engines/vset/effects.h: the key type, and the effects that change a set (engines/FORMAT.md). */
 #ifndef MOON_VSET_EFFECTS_H
 #define MOON_VSET_EFFECTS_H
 

@@ -1,7 +1,7 @@
 /* shard/base/ancestry.h: tells whether a copy contains what another party last saw of it. Names and
  * counts cannot tell that, because a clone or a disk snapshot has the same name and can reach the
  * same count. So a copy's history is a list of eras, each with an id that no other history has. The
- * functions are pure. docs/adr/0240-ancestry.md gives the reasons. */
+ * functions are pure. cluster/failover/DESIGN.md gives the reasons. */
 #ifndef MOON_BASE_ANCESTRY_H
 #define MOON_BASE_ANCESTRY_H
 

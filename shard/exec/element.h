@@ -1,4 +1,4 @@
-/* shard/exec/element.h: the limit on one element (ADR 361), for an element that grows over several
+/* shard/exec/element.h: the limit on one element (node/access/workspace/DESIGN.md), for an element that grows over several
  * commands. It runs on the shard of the command. */
 #ifndef MOON_EXEC_ELEMENT_H
 #define MOON_EXEC_ELEMENT_H

@@ -293,7 +293,7 @@ enum cmd_trait {
     TRAIT_TIME_OPTION = 1u << 23, /* The TIME option gives the time at which the command ran. */
     TRAIT_REPLIES_LINES = 1u << 24, /* The command's text reply is an array of lines. */
     TRAIT_FLUSHES_SLOTS = 1u << 25, /* The command deletes all keys of some slots: SFLUSH. */
-    /* For the limit on one element (ADR 361). Without these, each argument is an element. */
+    /* For the limit on one element (node/access/workspace/DESIGN.md). Without these, each argument is an element. */
     TRAIT_ONE_ELEMENT = 1u << 26, /* All arguments after the key are stored together. */
     TRAIT_NO_ELEMENTS = 1u << 27, /* No argument after the key is stored as it is. */
     TRAIT_STORES_JSON = 1u << 28, /* Only the names of members in its JSON texts are elements. */

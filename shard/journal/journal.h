@@ -5,7 +5,7 @@
  * A WAL record holds one effect. The records of one event-loop iteration are
  * packed into checksummed frames. An LSN is a byte position in one log. A generation is a set of
  * logs written together; a new one begins after a crash or when the number of shards changes.
- * docs/internals/formats/journal.md describes every byte.
+ * shard/journal/FORMAT.md describes every byte.
  *
  * A journal_set (the directory) is opened before the shards run. Each struct journal (one log)
  * belongs to its shard's thread. Syncs and file creation complete asynchronously in that shard's

@@ -1,6 +1,6 @@
 /* shard/journal/record.h: the on-disk format of the WAL: file headers, frames, records
  * and block stamps. The functions are pure, so any thread may call them.
- * docs/internals/formats/journal.md draws the format, and tests/fixtures/journal-v1 freezes it.
+ * shard/journal/FORMAT.md draws the format, and tests/fixtures/journal-v1 freezes it.
  * All integers are little-endian. */
 #ifndef MOON_JOURNAL_RECORD_H
 #define MOON_JOURNAL_RECORD_H

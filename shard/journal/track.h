@@ -7,7 +7,7 @@
  * holds back all output that depends on its data. All tails share one track. A shard with
  * unfinished parts reports each advance of its log to the track, under a mutex held for
  * microseconds, and learns which shards to wake. A shard that has no cross-shard transactions in
- * flight does not take the mutex (docs/adr/0006-the-cut-is-tracked-under-a-mutex.md). */
+ * flight does not take the mutex (shard/journal/DESIGN.md). */
 #ifndef MOON_JOURNAL_TRACK_H
 #define MOON_JOURNAL_TRACK_H
 

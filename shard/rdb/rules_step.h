@@ -1,5 +1,5 @@
 /* shard/rdb/rules_step.h: a step in a change of a group's tag rules, as its WAL and its PSYNC stream
- * have it (docs/internals/formats/journal.md). Any thread may call these functions. */
+ * have it (shard/journal/FORMAT.md). Any thread may call these functions. */
 #ifndef MOON_SHARD_RDB_RULES_STEP_H
 #define MOON_SHARD_RDB_RULES_STEP_H
 

@@ -117,7 +117,7 @@ struct io_ops {
     int64_t (*file_pwrite)(struct io *io, int fd, const void *from, size_t len, uint64_t offset);
     /* The only blocking call that a serving shard makes, and only on buffered WAL segments. On
      * return the kernel has the bytes, so killing the process loses no write acknowledged
-     * afterwards. It blocks only while the kernel throttles writers for dirty pages (docs/adr). */
+     * afterwards. It blocks only while the kernel throttles writers for dirty pages (shard/journal/DESIGN.md). */
     int64_t (*file_pwritev)(struct io *io, int fd, const struct iovec *iov, uint32_t count,
                             uint64_t offset);
     int (*file_sync)(struct io *io, int fd); /* Calls fdatasync, or fsync on a directory. */

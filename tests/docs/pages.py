@@ -29,7 +29,7 @@ class Step:
 
 def all_pages():
     pages = [*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md")]
-    return sorted(p for p in pages if not {"adr", "formats"} & set(p.relative_to(ROOT).parts))
+    return sorted(p for p in pages if "formats" not in p.relative_to(ROOT).parts)
 
 
 def blocks_and_markers(text):

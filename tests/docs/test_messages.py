@@ -38,6 +38,6 @@ def test_every_number_has_a_row(code, member):
 
 
 def test_every_type_of_the_meta_channel_has_a_row(code):
-    table = (ROOT / "docs/internals/formats/bus.md").read_text("utf-8").split("| type | body | means |")[1].split("\n\n")[0]
+    table = (ROOT / "cluster/bus/FORMAT.md").read_text("utf-8").split("| type | body | means |")[1].split("\n\n")[0]
     listed = [int(number) for cell in re.findall(r"^\| ([\d, ]+) \|", table, re.M) for number in cell.split(", ")]
     assert sorted(listed) == sorted(numbers_of(code, "META_PROPOSE").values())

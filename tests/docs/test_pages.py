@@ -36,11 +36,3 @@ def test_the_index_lists_every_page():
     for inner in [page for page in listed if page.name == "README.md" and ROOT / "docs" in page.parents]:
         listed |= {page for page in linked_from(inner) if page.parent == inner.parent}
     assert [str(page.relative_to(ROOT)) for page in all_pages() if page.parent != ROOT and page not in listed | {index}] == []
-
-
-def test_the_index_of_decisions_lists_every_record_under_its_title():
-    index = (ROOT / "docs/adr/README.md").read_text("utf-8")
-    records = sorted((ROOT / "docs/adr").glob("0*.md"))
-    titles = [record.read_text("utf-8").splitlines()[0].removeprefix("# ").split(". ", 1) for record in records]
-    lines = [f"- {number}: [{title}]({record.name})" for record, (number, title) in zip(records, titles, strict=True)]
-    assert sorted(lines) == sorted(re.findall(r"^- .*", index, re.M))

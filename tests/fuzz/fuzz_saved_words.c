@@ -1,4 +1,4 @@
-/* Fuzzes the readers of a saved text index (docs/internals/formats/words.md). The input is read as
+/* Fuzzes the readers of a saved text index (engines/search/text/FORMAT.md). The input is read as
  * a list of documents, and as terms. Accepted terms must be searchable, and can be saved again and
  * removed. If the first byte is odd, the input instead selects bytes to flip in a valid list of
  * terms. */

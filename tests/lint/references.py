@@ -11,7 +11,6 @@ CODE_BLOCK = re.compile(r"^ *```.*?^ *```", re.S | re.M)
 URL = re.compile(r"\w+://\S+|<[\w/.-]+\.h>")
 LINK = re.compile(r'\]\(([^)\s]+)\)|\b(?:src|href)="([^"]+)"')
 FILE_NAME = re.compile(r"(?<![\w/.*$@<>{}…-])((?:[\w.*-]+/)*[\w*-]*\w[\w*-]*\.(?:c|h|def|proto|md|py|tsx?|go|rs)(?:#[\w-]+)?)(?![\w(/]|\.\w)")
-ADR = re.compile(r"\b(?:ADRs? |docs/adr/)(\d+)")
 
 
 def blank(text):
@@ -98,10 +97,7 @@ class References:
         for line, name in {*finds(FILE_NAME, prose), *finds(self.from_root, prose)}:
             file, _, anchor = name.partition("#")
             found = self.paths_named(file, os.path.dirname(path))
-            if not found and not re.match(r"build/|docs/adr/\d+$", file):
+            if not found and not file.startswith("build/"):
                 yield line, f"{file} is not in the tree"
             elif found and all(self.lacks_anchor(page, anchor) for page in found):
                 yield line, f"{name}: the page has no such heading"
-        for line, number in finds(ADR, prose):
-            if not any(p.startswith(f"docs/adr/{int(number):04}-") for p in self.tree.paths):
-                yield line, f"there is no ADR {number}"

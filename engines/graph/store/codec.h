@@ -1,5 +1,5 @@
 /* engines/graph/store/codec.h: the encoding of values, which is the same in memory and in the WAL
- * (docs/internals/formats/graph.md). */
+ * (engines/graph/FORMAT.md). */
 #ifndef MOON_GRAPH_CODEC_H
 #define MOON_GRAPH_CODEC_H
 

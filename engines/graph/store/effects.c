@@ -1,4 +1,4 @@
-/* Encodes and applies a graph's changes (docs/internals/formats/graph.md). They are applied by the
+/* Encodes and applies a graph's changes (engines/graph/FORMAT.md). They are applied by the
  * same functions that made them. */
 #include "engines/cdc/json.h"
 #include "engines/graph/store/derived.h"

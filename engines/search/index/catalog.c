@@ -3,7 +3,7 @@
  *
  * Catalog changes are numbered consecutively. Each change is written to the WAL of every shard in
  * one transaction, so after a crash all WALs have it or none does
- * (docs/internals/formats/journal.md, the cut). After a restart with a different number of shards,
+ * (shard/journal/FORMAT.md, the cut). After a restart with a different number of shards,
  * a shard reads several WALs, each with every change, and skips the numbers that it has seen. A
  * checkpoint writes the whole catalog under one number. */
 #include "engines/search/index/emptying.h"

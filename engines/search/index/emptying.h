@@ -1,4 +1,4 @@
-/* FT.DROPINDEX with DD in slices, on each shard (ADR 152).
+/* FT.DROPINDEX with DD in slices, on each shard (engines/search/DESIGN.md).
  *
  * Taking each document out of its index would cost ten times as much as deleting its key. So the
  * first slice replaces the index by an empty one that reads no keys, and keeps the old one as the

@@ -1,5 +1,5 @@
 /* engines/search/index/saved.h: saving an index's terms and posting lists ("saved words") in
- * checkpoints, dumps and full syncs (docs/internals/formats/words.md).
+ * checkpoints, dumps and full syncs (engines/search/text/FORMAT.md).
  *
  * What one shard has saved of one index is a segment, which is split into pieces of one WAL record
  * each. saving.c writes the pieces, segments.c collects them, and restore.c fills an index from

@@ -1,4 +1,4 @@
-/* Makes the searches ("legs") of a hybrid query agree on one version of each document (ADR 125).
+/* Makes the searches ("legs") of a hybrid query agree on one version of each document (engines/search/DESIGN.md).
  *
  * The legs run one after the other. If the index has changed meanwhile, the coordinator sends the
  * hits of all legs to the shards once more. A shard confirms the documents that have not changed

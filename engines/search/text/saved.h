@@ -1,6 +1,6 @@
 /* engines/search/text/saved.h: writes the terms of a text index with their postings, and loads them
  * into another index whose documents have different numbers. Both work in short steps on the thread
- * of the shard, and the index may change between steps. docs/internals/formats/words.md describes
+ * of the shard, and the index may change between steps. engines/search/text/FORMAT.md describes
  * the format. */
 #ifndef MOON_SEARCH_TEXT_SAVED_H
 #define MOON_SEARCH_TEXT_SAVED_H

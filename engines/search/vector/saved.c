@@ -1,5 +1,5 @@
 /* engines/search/vector/saved.c: saves the graph's nodes as records, and rebuilds a graph from them
- * in background slices (docs/internals/formats/vector-graphs.md).
+ * in background slices (engines/search/vector/FORMAT.md).
  *
  * During a rebuild the vectors wait in the members' tails. It makes four passes over the records.
  * The first validates them and counts those whose vector is present. The second takes those vectors

@@ -1,5 +1,5 @@
 /* Limits the size of one element under a BYTES quota, because snapshots and replays must copy it whole
- * (ADR 361). It runs on the shard of the command. Graphs check their own nodes and edges. */
+ * (node/access/workspace/DESIGN.md). It runs on the shard of the command. Graphs check their own nodes and edges. */
 #include <stdio.h>
 
 #include "engines/json/json.h"

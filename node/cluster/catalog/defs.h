@@ -1,7 +1,7 @@
 /* node/cluster/catalog/defs.h: definitions and sorted lists of them. A definition is a key and a
  * sequence of strings (its "words"), the first of which is its name. Definitions and sealed
  * lists are immutable and reference-counted, so any thread may hold them. The topology stores
- * them as items; docs/internals/formats/definitions.md has the encoding. */
+ * them as items; node/cluster/catalog/FORMAT.md has the encoding. */
 #ifndef MOON_NODE_CLUSTER_CATALOG_DEFS_H
 #define MOON_NODE_CLUSTER_CATALOG_DEFS_H
 

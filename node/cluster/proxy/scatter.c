@@ -4,7 +4,7 @@
  * time-series queries by label work the same way.
  *
  * A search of an index whose keys are all in one group asks that group alone, and after READONLY any
- * member of a group may answer for it (ADR 296). */
+ * member of a group may answer for it (node/cluster/proxy/DESIGN.md). */
 #include <stdio.h>
 
 #include "engines/engines.h"

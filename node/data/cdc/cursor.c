@@ -1,6 +1,6 @@
 /* node/data/cdc/cursor.c: formats, parses and compares cursors, on any thread. A cursor's text is
  * decimal numbers joined by dashes, and the last is a checksum of the text before it
- * (docs/internals/formats/cdc.md). */
+ * (engines/cdc/FORMAT.md). */
 #include "node/data/cdc/cursor.h"
 
 #include "engines/cdc/json.h"

@@ -118,7 +118,7 @@ bool ask_holds_replay(bool is_urgent)
 
 /* Does the index work of a command that deletes many keys in slices. The request is admitted again
  * before each slice, so ACLs, pauses and roles apply as to any write. When a slice leaves nothing
- * to do, the request itself runs (ADR 152). */
+ * to do, the request itself runs (engines/search/DESIGN.md). */
 bool ask__runs_in_slices(struct conn *c, struct request *rq)
 {
     assert_slow(spread_is_everywhere(rq->spec) && !c->in_exec);

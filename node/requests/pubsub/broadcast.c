@@ -6,7 +6,7 @@
  * nodes, it is charged to the workspace of its channel.
  *
  * The messages of a busy channel that no other node hears do not wake the control thread. They stay
- * in the outbox until its next tick, or until another message wakes it (ADR 318). */
+ * in the outbox until its next tick, or until another message wakes it (node/cluster/proxy/DESIGN.md). */
 #include "cluster/control/broadcast.h"
 #include "node/cluster/member/cluster.h"
 #include "node/core/cluster_hooks.h"

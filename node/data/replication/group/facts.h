@@ -1,7 +1,7 @@
 /* node/data/replication/group/facts.h: describes a shard's keys in short slices, and checks such facts
  * against another copy. Facts hold at the position of a stream at which they are sent. Replicas
  * (compare.c) and a second site (node/data/site/compare.c) are both compared in this way. The format is in
- * docs/internals/formats/group-replication.md. */
+ * node/data/replication/group/FORMAT.md. */
 #ifndef MOON_NODE_DATA_REPLICATION_GROUP_FACTS_H
 #define MOON_NODE_DATA_REPLICATION_GROUP_FACTS_H
 

@@ -15,7 +15,7 @@ struct head {
 };
 static_assert(sizeof(struct head) == FLOW_HEAD_BYTES && sizeof(struct flow_msync) == 48 &&
                   sizeof(struct flow_position) == 528 && sizeof(struct flow_plan) == 3104,
-              "docs/internals/formats/group-replication.md");
+              "node/data/replication/group/FORMAT.md");
 
 uint32_t flow_slots_count(const struct flow_slots *s)
 {

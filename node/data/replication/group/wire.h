@@ -1,5 +1,5 @@
 /* node/data/replication/group/wire.h: the messages between a primary and a replica
- * (docs/internals/formats/group-replication.md). The structs match the wire format exactly:
+ * (node/data/replication/group/FORMAT.md). The structs match the wire format exactly:
  * little-endian, without padding. The functions do no I/O, and any thread may call them. */
 #ifndef MOON_NODE_DATA_REPLICATION_GROUP_WIRE_H
 #define MOON_NODE_DATA_REPLICATION_GROUP_WIRE_H

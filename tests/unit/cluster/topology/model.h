@@ -1,5 +1,5 @@
 /* tests/unit/cluster/topology/model.h: an independent model of what topology entries mean, written
- * from docs/internals/formats/topology.md. It uses small numbers instead of ids and an array
+ * from cluster/topology/FORMAT.md. It uses small numbers instead of ids and an array
  * element for every slot, and it neither allocates nor encodes. */
 #ifndef MOON_TESTS_UNIT_CLUSTER_TOPOLOGY_MODEL_H
 #define MOON_TESTS_UNIT_CLUSTER_TOPOLOGY_MODEL_H

@@ -287,7 +287,7 @@ static void test_nodes_come_back(void **state)
     finish(run);
 }
 
-/* Existing WALs contain nodes with these bytes (docs/internals/formats/journal.md), so never edit
+/* Existing WALs contain nodes with these bytes (shard/journal/FORMAT.md), so never edit
  * them. */
 static void test_bytes_of_a_log(void **state)
 {

@@ -217,7 +217,7 @@ def test_refusals_and_cancel(cluster):
 
 
 def unit(opcode, *args):
-    """Builds a WAL record of slot 0, as in docs/internals/formats/journal.md. It must be below 128 bytes."""
+    """Builds a WAL record of slot 0, as in shard/journal/FORMAT.md. It must be below 128 bytes."""
     body = bytes([0, opcode, *[1] * (opcode > 127), 0, 0]) + b"".join(bytes([len(arg)]) + arg.encode() for arg in args)
     return bytes([len(body)]) + body
 
