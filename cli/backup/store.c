@@ -11,6 +11,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "shard/base/durable.h"
 #include "shard/base/rng.h"
 
 struct store_path store_path(const char *fmt, ...)
@@ -87,15 +88,6 @@ static enum cli_exit fail(struct store *s, const char *what, const char *path)
     return err == ENOENT || err == ENOTDIR ? CLI_NOT_FOUND : CLI_FAILED;
 }
 
-static bool sync_folder_of(struct file_path file)
-{
-    *strrchr(file.text, '/') = 0;
-    int fd = open(file.text[0] != 0 ? file.text : "/", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
-    bool ok = fd >= 0 && fsync(fd) == 0;
-    if (fd >= 0) (void)close(fd);
-    return ok;
-}
-
 /* Creates a file's parent folders. Errors are ignored here, and reported when creating the file
  * fails. */
 static void make_folders_of(struct file_path file)
@@ -103,7 +95,7 @@ static void make_folders_of(struct file_path file)
     for (char *slash = file.text; (slash = strchr(slash + 1, '/')) != NULL; *slash = '/') {
         *slash = 0;
         if (mkdir(file.text, 0750) == 0 && strchr(file.text, '/') != NULL)
-            (void)sync_folder_of(file);
+            (void)durable_sync_folder_of(file.text);
     }
 }
 
@@ -141,7 +133,7 @@ static enum cli_exit put_file(struct store *s, const char *path, struct bytes da
     bool ok = fd >= 0 && write_all(fd, data) && (s->is_temporary || fdatasync(fd) == 0) &&
               (replaces ? rename(fresh.text, file.text) == 0
                         : rename_unless_taken(fresh.text, file.text)) &&
-              (s->is_temporary || sync_folder_of(file));
+              (s->is_temporary || durable_sync_folder_of(file.text));
     enum cli_exit code = ok ? CLI_OK : !replaces && errno == EEXIST ? CLI_REFUSED : CLI_FAILED;
     if (!ok) (void)fail(s, "write", file.text);
     if (fd >= 0) (void)close(fd);
@@ -263,7 +255,8 @@ enum cli_exit store_link(struct store *s, const char *from, const char *to)
 enum cli_exit store_rename(struct store *s, const char *from, const char *to)
 {
     struct file_path target = file_of(s, to);
-    bool ok = rename(file_of(s, from).text, target.text) == 0 && sync_folder_of(target);
+    bool ok =
+        rename(file_of(s, from).text, target.text) == 0 && durable_sync_folder_of(target.text);
     return ok ? CLI_OK : fail(s, "name", target.text);
 }
 

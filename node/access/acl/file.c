@@ -8,6 +8,7 @@
 #include "node/core/commands.h"
 #include "node/core/node.h"
 #include "node/operator/config/rows.h"
+#include "shard/base/durable.h"
 #include "shard/base/log.h"
 #include "shard/base/text_file.h"
 
@@ -276,7 +277,7 @@ bool acl__write_file(struct buf *why)
         acl__print_to_store(acl__users.at[i], &text);
         buf_add_byte(&text, '\n');
     }
-    bool ok = config_replace_file(acl_opts.file, buf_bytes(&text));
+    bool ok = durable_replace(acl_opts.file, buf_bytes(&text), true);
     acl_file_uses += ok;
     if (!ok) buf_addf(why, "There was an error trying to save the ACLs: %s", strerror(errno));
     buf_free(&text);

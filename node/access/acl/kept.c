@@ -8,6 +8,7 @@
 #include "node/access/acl/acl_priv.h"
 #include "node/operator/config/config.h"
 #include "shard/base/base64.h"
+#include "shard/base/durable.h"
 #include "shard/base/log.h"
 #include "shard/base/text_file.h"
 #include "shard/base/thread.h"
@@ -86,7 +87,7 @@ static bool write_anew(void)
     buf_addf(&text, HEAD "\n");
     for (uint32_t i = 0; i < acl__users.count && ok; i++)
         if (is_kept(acl__users.at[i])) ok = add_line(&text, user_name(acl__users.at[i]));
-    ok = ok && config_replace_file(PATH, buf_bytes(&text));
+    ok = ok && durable_replace(PATH, buf_bytes(&text), true);
     room_bytes = ok ? text.len + SLACK_BYTES : 0;
     is_stale = !ok;
     if (!ok) log_warning("acl", "the file `users` cannot be written: %s{error}", strerror(errno));

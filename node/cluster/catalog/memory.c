@@ -13,6 +13,7 @@
 #include "node/access/acl/acl.h"
 #include "node/cluster/catalog/catalog_priv.h"
 #include "node/operator/config/config_priv.h"
+#include "shard/base/durable.h"
 #include "shard/base/log.h"
 #include "shard/base/sha.h"
 #include "shard/base/text_file.h"
@@ -73,7 +74,7 @@ static void write_file(void)
                  (const char *)d->words[0].data, (int)d->words[1].len,
                  (const char *)d->words[1].data);
     }
-    if (!config_replace_file(path, buf_bytes(&text)))
+    if (!durable_replace(path, buf_bytes(&text), true))
         log_warning("catalog", "cannot write %s{path}: %s{error}", path, strerror(errno));
     buf_free(&text);
 }

@@ -13,6 +13,7 @@
 #include "node/data/persistence/log_check.h"
 #include "node/data/persistence/log_copy.h"
 #include "node/operator/config/rows.h"
+#include "shard/base/durable.h"
 #include "shard/base/log.h"
 #include "shard/base/text_file.h"
 #include "shard/base/time_text.h"
@@ -52,14 +53,6 @@ static bool was_reached(const char *target)
     return same;
 }
 
-static bool sync_path(const char *path)
-{
-    int fd = open(path, O_RDONLY | O_CLOEXEC);
-    bool ok = fd >= 0 && fsync(fd) == 0;
-    if (fd >= 0) (void)close(fd);
-    return ok;
-}
-
 /* Swaps the copy in for the WAL directory. The IMPORT mark is carried over, so that Redis's
  * files are not imported again. */
 static bool put_in_place(const char *copy, const char *target)
@@ -69,10 +62,10 @@ static bool put_in_place(const char *copy, const char *target)
     (void)snprintf(path, sizeof path, "%s/IMPORT", logs);
     if (link("log/IMPORT", path) != 0 && errno != ENOENT) return false;
     (void)snprintf(path, sizeof path, "%s/RECOVERED", logs);
-    FILE *f = fopen(path, "we");
-    bool written = f != NULL && fprintf(f, "%s\n", target) > 0;
-    return f != NULL && fclose(f) == 0 && written && sync_path(path) && sync_path(logs) &&
-           renameat2(AT_FDCWD, logs, AT_FDCWD, "log", RENAME_EXCHANGE) == 0 && sync_path(".");
+    char line[160];
+    (void)snprintf(line, sizeof line, "%s\n", target);
+    return durable_replace(path, bytes_of(line), false) &&
+           renameat2(AT_FDCWD, logs, AT_FDCWD, "log", RENAME_EXCHANGE) == 0 && durable_sync(".");
 }
 
 static enum rc recover(struct io *io, const char *target, const char *copy, struct buf *why)

@@ -17,6 +17,7 @@
 #include "node/core/node.h"
 #include "node/core/worker.h"
 #include "node/data/persistence/log_check.h"
+#include "shard/base/durable.h"
 #include "shard/base/file_mode.h"
 #include "shard/base/log.h"
 #include "shard/base/rng.h"
@@ -133,14 +134,6 @@ void aside_choose_name(enum aside_kind kind, char out[static ASIDE_NAME_BYTES])
                    kind_names[kind]);
 }
 
-bool aside_sync_folder(const char *path)
-{
-    int fd = open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
-    bool ok = fd >= 0 && fsync(fd) == 0;
-    if (fd >= 0) (void)close(fd);
-    return ok;
-}
-
 uint64_t aside_count_keys(void)
 {
     uint64_t keys = 0;
@@ -175,9 +168,9 @@ static bool build(const char *name, enum aside_kind kind, const struct lineage *
     bool ok =
         (mkdir(all.text, FOLDER_MODE) == 0 || errno == EEXIST) &&
         (rc = journal_copy_run(&copy, &opts, node.workers[0]->shard.io, &copied, why)) == RC_OK &&
-        write_about(path_of(name, UNFINISHED "/ABOUT"), kind, true, l) &&
-        aside_sync_folder(part.text) && rename(part.text, path_of(name, "").text) == 0 &&
-        aside_sync_folder(all.text) && aside_sync_folder(node.dir);
+        write_about(path_of(name, UNFINISHED "/ABOUT"), kind, true, l) && durable_sync(part.text) &&
+        rename(part.text, path_of(name, "").text) == 0 && durable_sync(all.text) &&
+        durable_sync(node.dir);
     if (!ok && why->len == 0) buf_addf(why, "%s", rc != RC_OK ? rc_text(rc) : strerror(errno));
     return ok;
 }
@@ -217,13 +210,13 @@ bool aside_move(enum aside_kind kind, const char *name, const char *const *files
 {
     struct path all = path_of("", ""), copy = path_of(name, "");
     bool ok = make_folder(all.text) && make_folder(copy.text) &&
-              write_about(path_of(name, "/ABOUT"), kind, false, NULL) &&
-              aside_sync_folder(all.text) && aside_sync_folder(node.dir);
+              write_about(path_of(name, "/ABOUT"), kind, false, NULL) && durable_sync(all.text) &&
+              durable_sync(node.dir);
     for (char rest[300]; ok && *files != NULL; files++) {
         (void)snprintf(rest, sizeof rest, "/%s", *files);
         ok = rename(*files, path_of(name, rest).text) == 0 || errno == ENOENT;
     }
-    return ok && aside_sync_folder(copy.text) && aside_sync_folder(node.dir);
+    return ok && durable_sync(copy.text) && durable_sync(node.dir);
 }
 
 bool aside_move_wal(char name_out[static ASIDE_NAME_BYTES])

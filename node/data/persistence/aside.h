@@ -33,7 +33,6 @@ MUST_CHECK bool aside_move_wal(char name_out[static ASIDE_NAME_BYTES]);
 MUST_CHECK bool aside_move(enum aside_kind kind, const char *name, const char *const *files);
 bool aside_can_move(const char *folder); /* Returns false for a symbolic link or a mount point. */
 void aside_choose_name(enum aside_kind kind, char out[static ASIDE_NAME_BYTES]);
-MUST_CHECK bool aside_sync_folder(const char *path);
 /* Writes to the server log that a safety copy was made, and what the operator can do with it. */
 void aside_announce(const char *name);
 uint64_t aside_count_keys(void);     /* Returns the number of keys in all databases. */

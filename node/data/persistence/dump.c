@@ -31,6 +31,7 @@
 #include "node/requests/dispatch/barrier.h"
 #include "node/requests/dispatch/dispatch.h"
 #include "shard/base/crc.h"
+#include "shard/base/durable.h"
 #include "shard/base/file_mode.h"
 #include "shard/base/log.h"
 #include "shard/base/thread.h"
@@ -236,13 +237,6 @@ static void write_out(struct file *f, struct bytes b, bool sums)
     if (fdatasync(f->fd) != 0) fail(f, errno);
 }
 
-static void sync_dir(struct file *f)
-{
-    int dir = open(".", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
-    if (dir < 0 || fsync(dir) != 0) fail(f, errno);
-    if (dir >= 0) (void)close(dir);
-}
-
 static void fail_for_spill(struct file *f, enum rc rc)
 {
     log_warning("dump",
@@ -316,7 +310,7 @@ static bool publish(struct file *f)
     if (f->fd >= 0 && close(f->fd) != 0) fail(f, errno);
     bool whole = f->err == 0 && !atomic_load(&run.stops);
     if (whole && rename(f->path, name) != 0) fail(f, errno);
-    if (whole && f->err == 0) sync_dir(f);
+    if (whole && f->err == 0 && !durable_sync(".")) fail(f, errno);
     if (!whole || f->err != 0) (void)unlink(f->path);
     return whole && f->err == 0;
 }

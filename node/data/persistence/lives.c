@@ -2,13 +2,12 @@
 #include "node/data/persistence/lives.h"
 
 #include <errno.h>
-#include <fcntl.h>
 #include <stdio.h>
 #include <unistd.h>
 
 #include "node/core/node.h"
 #include "node/core/worker.h"
-#include "shard/base/file_mode.h"
+#include "shard/base/durable.h"
 #include "shard/base/log.h"
 #include "shard/base/rng.h"
 #include "shard/base/text_file.h"
@@ -37,22 +36,11 @@ static void load(uint64_t position)
     lives.position = position;
 }
 
-static bool write_and_sync(const char *path, int flags, struct bytes text)
-{
-    int fd = open(path, flags | O_CLOEXEC, FILE_MODE);
-    bool ok = fd >= 0 && (text.len == 0 || write(fd, text.data, text.len) == (ssize_t)text.len) &&
-              fsync(fd) == 0;
-    return fd >= 0 && close(fd) == 0 && ok;
-}
-
 static bool save(struct buf *text)
 {
-    char path[PATH_BYTES], fresh[PATH_BYTES];
+    char path[PATH_BYTES];
     (void)snprintf(path, sizeof path, "%s/" FILE_NAME, node.dir);
-    (void)snprintf(fresh, sizeof fresh, "%s/" FILE_NAME ".tmp", node.dir);
-    bool ok = write_and_sync(fresh, O_WRONLY | O_CREAT | O_TRUNC, buf_bytes(text)) &&
-              rename(fresh, path) == 0 &&
-              write_and_sync(node.dir, O_RDONLY | O_DIRECTORY, BYTES_LIT(""));
+    bool ok = durable_replace(path, buf_bytes(text), false);
     if (!ok) log_warning("ancestry", "%s{path} cannot be saved: %s{error}", path, strerror(errno));
     buf_free(text);
     return ok;

@@ -8,6 +8,7 @@
 
 #include "node/core/node.h"
 #include "node/operator/config/config.h"
+#include "shard/base/durable.h"
 #include "shard/base/log.h"
 #include "shard/base/text_file.h"
 #include "shard/base/thread.h"
@@ -46,17 +47,16 @@ int64_t note_get(enum note which)
 static void *save(void *unused)
 {
     static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
-    char path[PATH_BYTES], fresh[PATH_BYTES];
+    char path[PATH_BYTES];
+    struct buf text = {.tag = MEM_NODE};
     (void)snprintf(path, sizeof path, "%s/notes", node.dir);
-    (void)snprintf(fresh, sizeof fresh, "%s/notes.tmp", node.dir);
     (void)pthread_mutex_lock(&lock);
-    FILE *f = fopen(fresh, "we");
-    for (uint32_t i = 0; f != NULL && i < NOTES; i++)
-        (void)fprintf(f, "%s %lld\n", names[i], (long long)notes[i]);
-    bool ok = f != NULL && fflush(f) == 0 && fdatasync(fileno(f)) == 0;
-    if ((f != NULL && fclose(f) != 0) || !ok || rename(fresh, path) != 0)
+    for (uint32_t i = 0; i < NOTES; i++)
+        buf_addf(&text, "%s %lld\n", names[i], (long long)notes[i]);
+    if (!durable_replace(path, buf_bytes(&text), false))
         log_verbose("notes", "%s{path} cannot be written", path);
     (void)pthread_mutex_unlock(&lock);
+    buf_free(&text);
     saves_running--;
     return unused;
 }

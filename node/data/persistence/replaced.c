@@ -13,6 +13,7 @@
 #include "node/core/restart.h"
 #include "node/data/persistence/aside.h"
 #include "node/operator/config/config.h"
+#include "shard/base/durable.h"
 #include "shard/base/log.h"
 #include "shard/base/text_file.h"
 #include "shard/resp/fields.h"
@@ -34,7 +35,7 @@ static void give_up_membership(struct loop *l)
             buf_addf(&text, "%.*s %u\n", (int)n->ip.len, (const char *)n->ip.data, n->bus_port);
     }
     bool is_noted = aside_can_move("log") && aside_can_move("raft") &&
-                    config_replace_file("./REPLACED", buf_bytes(&text));
+                    durable_replace("REPLACED", buf_bytes(&text), true);
     buf_free(&text);
     log_warning("cluster", "the cluster has replaced this node while it was away. %s",
                 !is_noted ? "Its files cannot be moved: stop it, and empty its data directory"
@@ -71,7 +72,7 @@ static bool move_aside(struct bytes first_line)
     const char *const files[] = {"log",     "raft", "ancestry",   "definitions", "notes",
                                  "REPLICA", dump,   redis_folder, redis_file,    NULL};
     if (!aside_move(ASIDE_REPLACED, name, files) || rename("REPLACED", "SEEDS") != 0 ||
-        !aside_sync_folder(".")) {
+        !durable_sync(".")) {
         log_warning("start",
                     "this node was replaced, but its files cannot be set aside: %s{error}. Empty "
                     "its data directory",

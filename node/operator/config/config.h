@@ -95,8 +95,5 @@ void config_log_warnings(void);
 void config_text(const char *directive, char out[static 256]);
 
 extern _Atomic uint32_t config_rewrites; /* Counts the successful runs of CONFIG REWRITE. */
-/* Atomically replaces or creates a file, whose path has a slash, and closes it to others. Returns false with errno set on
- * failure. */
-bool config_replace_file(const char *path, struct bytes text);
 
 #endif

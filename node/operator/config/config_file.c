@@ -1,16 +1,13 @@
 /* node/operator/config/config_file.c: CONFIG REWRITE writes the current values back into the file that
  * was loaded, keeping its comments and order. A mutex lets one rewrite run at a time. */
 #include <errno.h>
-#include <fcntl.h>
 #include <pthread.h>
 #include <stdio.h>
-#include <sys/stat.h>
 #include <unistd.h>
 
 #include "node/core/node.h"
 #include "node/operator/config/config_priv.h"
-#include "shard/base/file_mode.h"
-#include "shard/base/sandbox.h"
+#include "shard/base/durable.h"
 
 static void add_quoted(struct buf *out, struct bytes text)
 {
@@ -134,73 +131,6 @@ static void rewrite_lines(struct bytes old, struct buf *out, bool *seen)
     }
 }
 
-static bool write_all(int fd, struct bytes text)
-{
-    while (text.len > 0) {
-        ssize_t n = write(fd, text.data, text.len);
-        if (n < 0 && errno == EINTR) continue;
-        if (n <= 0) return false;
-        text = bytes_view(text.data + n, text.len - (size_t)n);
-    }
-    return true;
-}
-
-/* Syncs the directory of a file. Otherwise a power loss could undo the rename. */
-static bool sync_dir_of(const char *path)
-{
-    char dir[256];
-    (void)snprintf(dir, sizeof dir, "%s", path);
-    char *slash = strrchr(dir, '/'); /* The path is absolute, so it has a slash. */
-    slash[slash == dir] = 0;
-    int fd = open(dir, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
-    bool ok = fd >= 0 && fsync(fd) == 0;
-    if (fd >= 0) (void)close(fd);
-    return ok;
-}
-
-/* Gives the new file the owner of the old one, where that is allowed. */
-static void give_owner(int fd, const struct stat *was)
-{
-    struct stat is;
-    if (fstat(fd, &is) != 0 || (is.st_uid == was->st_uid && is.st_gid == was->st_gid)) return;
-    bool owned = sandbox_allows(SANDBOX_CHOWN) &&
-                 fchownat(fd, "", was->st_uid, was->st_gid, AT_EMPTY_PATH) == 0;
-    (void)owned; /* If changing the owner is not permitted, this process keeps owning the file. */
-}
-
-/* Writes and syncs the new file, with the owner and mode of the old one. */
-static bool fill_temp(int fd, struct bytes text, const struct stat *was)
-{
-    give_owner(fd, was);
-    return write_all(fd, text) && fchmod(fd, was->st_mode & 0777) == 0 && fsync(fd) == 0;
-}
-
-/* The temporary file is private until it gets the old file's mode, because it may hold a
- * password. */
-static bool replace_file(const char *path, struct bytes text, bool has_secrets)
-{
-    char temp[300];
-    struct stat was = {.st_mode = SECRET_FILE_MODE, .st_uid = geteuid(), .st_gid = getegid()};
-    (void)snprintf(temp, sizeof temp, "%s.%d.tmp", path, (int)getpid());
-    if (stat(path, &was) != 0 && errno != ENOENT) return false;
-    if (has_secrets) was.st_mode &= ~(mode_t)S_IRWXO;
-    (void)unlink(temp); /* An earlier process may have died and left the temporary file. */
-    int fd = open(temp, O_WRONLY | O_CREAT | O_EXCL | O_NOFOLLOW | O_CLOEXEC, SECRET_FILE_MODE);
-    if (fd < 0) return false;
-    bool ok = fill_temp(fd, text, &was) && rename(temp, path) == 0;
-    int error = errno;
-    (void)close(fd);
-    if (ok) return sync_dir_of(path);
-    (void)unlink(temp);
-    errno = error;
-    return false;
-}
-
-bool config_replace_file(const char *path, struct bytes text)
-{
-    return replace_file(path, text, true);
-}
-
 bool config__render(struct bytes old, bool all, struct buf *out)
 {
     bool *seen = mem_zalloc(MEM_NODE, config__count * sizeof *seen);
@@ -243,7 +173,7 @@ bool config__rewrite(bool all, struct buf *why)
     if (ok) {
         buf_init(&out, MEM_NODE);
         bool has_secrets = config__render(buf_bytes(&old), all, &out);
-        ok = replace_file(node.config_file, buf_bytes(&out), has_secrets);
+        ok = durable_replace(node.config_file, buf_bytes(&out), has_secrets);
         error = errno;
         buf_free(&out);
     }

@@ -6,10 +6,9 @@
 #include <stdio.h>
 
 #include "node/data/persistence/import/import_priv.h"
-#include "shard/base/file_mode.h"
+#include "shard/base/durable.h"
 
 #define MARK "log/IMPORT"
-#define MARK_FRESH "log/IMPORT.tmp"
 
 static char read_files[IMPORT_PATH_MAX];
 
@@ -24,26 +23,11 @@ static enum rc say(struct buf *why, const char *what, int64_t negative_errno)
     return rc_from_errno((int)negative_errno);
 }
 
-static enum rc sync_path(struct io *io, const char *path, int flags, struct buf *why)
-{
-    int fd = io->ops->file_open(io, path, flags, 0);
-    int err = fd < 0 ? fd : io->ops->file_sync(io, fd);
-    if (fd >= 0) (void)io->ops->file_close(io, fd);
-    return err < 0 ? say(why, path, err) : RC_OK;
-}
-
-static enum rc mark(struct io *io, const char *word, struct buf *why)
+static enum rc mark(const char *word, struct buf *why)
 {
     char line[IMPORT_PATH_MAX + 16];
-    int len = snprintf(line, sizeof line, "%s %s\n", word, import__plan.names);
-    int fd = io->ops->file_open(io, MARK_FRESH, O_WRONLY | O_CREAT | O_TRUNC, FILE_MODE);
-    if (fd < 0) return say(why, MARK_FRESH, fd);
-    int64_t n = io->ops->file_pwrite(io, fd, line, (size_t)len, 0);
-    if (n >= 0 && n != len) n = -ENOSPC;
-    if (n >= 0) n = io->ops->file_sync(io, fd);
-    (void)io->ops->file_close(io, fd);
-    if (n >= 0) n = io->ops->file_rename(io, MARK_FRESH, MARK);
-    return n < 0 ? say(why, MARK, n) : sync_path(io, "log", O_RDONLY | O_DIRECTORY, why);
+    (void)snprintf(line, sizeof line, "%s %s\n", word, import__plan.names);
+    return durable_replace(MARK, bytes_of(line), false) ? RC_OK : say(why, MARK, -errno);
 }
 
 /* Reads the file log/IMPORT and fills read_files. Returns the first letter of its line, or 0 if
@@ -77,13 +61,13 @@ enum import_state import__state(struct io *io)
 
 enum rc import__begin(struct io *io, struct buf *why)
 {
-    return node.journal_set == NULL ? RC_OK : mark(io, "begun", why);
+    (void)io;
+    return node.journal_set == NULL ? RC_OK : mark("begun", why);
 }
 
 /* ---- Syncing the WAL and marking the import as done. */
 
 struct sync {
-    struct io *io;
     struct buf *why;
     enum rc rc;
 };
@@ -94,13 +78,13 @@ static void sync_log(void *ctx, const char *name)
     char path[300];
     if (s->rc != RC_OK || strncmp(name, "log-", 4) != 0) return;
     (void)snprintf(path, sizeof path, "log/%s", name);
-    s->rc = sync_path(s->io, path, O_RDWR, s->why);
-    if (s->rc == RC_NOTFOUND) s->rc = RC_OK; /* The file has disappeared since it was listed. */
+    /* The file may have disappeared since it was listed. */
+    if (!durable_sync(path) && errno != ENOENT) s->rc = say(s->why, path, -errno);
 }
 
 enum rc import__end(struct io *io, struct buf *why)
 {
-    struct sync s = {.io = io, .why = why};
+    struct sync s = {.why = why};
     (void)snprintf(read_files, sizeof read_files, "%s", import__plan.names);
     mem_free(MEM_NODE, import__plan.commands, import__plan.cap * sizeof *import__plan.commands);
     import__plan.commands = NULL;
@@ -108,5 +92,5 @@ enum rc import__end(struct io *io, struct buf *why)
     if (node.journal_set == NULL) return RC_OK;
     int err = io->ops->file_list(io, "log", sync_log, &s);
     if (err < 0) return say(why, "log", err);
-    return s.rc == RC_OK ? mark(io, "done", why) : s.rc;
+    return s.rc == RC_OK ? mark("done", why) : s.rc;
 }

@@ -8,7 +8,7 @@ from moonlib.together import let_pass
 
 
 def stop_while_a_note_is_written(disk):
-    disk.order.write_text("hang notes.tmp\n")
+    disk.order.write_text("hang /notes.\n")
     with disk.node.client() as c:
         c.call("BACKUP.NOTE", 0, 0, "RESTORING", 7)
     disk.node.signal(signal.SIGTERM)
