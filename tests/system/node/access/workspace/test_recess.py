@@ -10,6 +10,7 @@ from moonlib.together import until
 from moonlib.workspaces import Workspace
 
 POOL = 24
+# Each takes over twice RECESS_AFTER_NS. Shorter commands would share a recess.
 LONG = {
     "script": [("EVAL", "redis.call('LLEN', KEYS[1]) while true do end", 1, "k")],
     "roaming": [("EVAL", "while true do redis.call('KEYS', 'x*') end", 0)],
@@ -28,14 +29,17 @@ def test_an_operator_is_served_between_the_long_commands_of_a_pool(kind, shards)
         pool[0].call("RPUSH", "k", *range(150_000 if kind == "command" else 1))
         if kind == "indexing":
             pool[0].call("FT.CREATE", "i", "SCHEMA", "title", "TEXT", "body", "TEXT")
-            pool[0].call("HSET", "document", "body", " ".join(f"w{n}" for n in range(60_000)))
+            pool[0].call("HSET", "document", "body", " ".join(f"w{n}" for n in range(180_000)))
         node.signal(signal.SIGSTOP)  # The requests then arrive in one batch.
         for c in pool:
             c.send(b"".join(map(encode, LONG[kind])))
-        node.signal(signal.SIGCONT)
+        # The node paces the operator's polls, because this process may get no CPU during a long command.
+        polls = [("BLPOP", "nothing", 0.001), ("LLEN", hog.prefix + b"k"), ("INFO", "commandstats", "errorstats")] * 4 * POOL
         while max(counts, default=0) < POOL:
-            _, stats = hog.admin.pipeline_raw([("LLEN", hog.prefix + b"k"), ("INFO", "commandstats", "errorstats")])
-            counts.append(sum(map(int, re.findall(rb"(?:errorstat_ERR:count|sort_ro:calls|hincrby:calls)=(\d+)", stats))))
+            hog.admin.send(b"".join(map(encode, polls)))
+            node.signal(signal.SIGCONT)
+            for stats in [hog.admin.read_raw() for _ in polls][2::3]:
+                counts.append(sum(map(int, re.findall(rb"(?:errorstat_ERR:count|sort_ro:calls|hincrby:calls)=(\d+)", stats))))
         assert len(set(counts)) > POOL / 3
 
 
