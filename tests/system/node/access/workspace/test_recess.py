@@ -26,7 +26,7 @@ def test_an_operator_is_served_between_the_long_commands_of_a_pool(kind, shards)
     with start_process(shards=shards, args=["--busy-reply-threshold", 100, "--shard-threads", "all"]) as node:
         hog = Workspace(node)
         pool, counts = [hog.client() for _ in range(POOL)], []
-        pool[0].call("RPUSH", "k", *range(150_000 if kind == "command" else 1))
+        pool[0].call("RPUSH", "k", *range(450_000 if kind == "command" else 1))
         if kind == "indexing":
             pool[0].call("FT.CREATE", "i", "SCHEMA", "title", "TEXT", "body", "TEXT")
             pool[0].call("HSET", "document", "body", " ".join(f"w{n}" for n in range(180_000)))
