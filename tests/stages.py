@@ -158,7 +158,7 @@ FULL = [
           locks=PACKAGES),
     Stage("lint-sdk-full", "the console's committed build is current", [LINT_PYTHON, "tests/lint/sdk", "prettier", "dist"], needs=("build-lint-venv",),
           locks=PACKAGES),
-    pytest("sdk-full", "both SDKs as packages; the tutorials; LangChain, LlamaIndex", "tests/sdk", env=LONG, whole=True, locks=PACKAGES),
+    pytest("sdk-full", "both SDKs as packages; the example programs; LangChain, LlamaIndex", "tests/sdk", env=LONG, whole=True, locks=PACKAGES),
     pytest("console-full", "every view in a browser", "tests/console", env=LONG, whole=True, locks=PACKAGES),
     Stage("suite", "the tests of Redis, if MOON_REDIS_SUITE names their git directory", ["tests/suite/run"], needs=("build-node",), locks=PACKAGES),
     Stage("suite-cluster", "the cluster tests of Redis, likewise", ["tests/suite/cluster"], needs=("build-node",), locks=PACKAGES),

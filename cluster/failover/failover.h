@@ -130,7 +130,7 @@ enum group_recovery {
 
 struct group_status {
     const struct group_orders *orders;
-    const char *state; /* One of the state names listed in docs/operating/failover.md. */
+    const char *state; /* One of the state names listed in deploy/manual/commands.md. */
     uint64_t lease_until_ms;
     /* On a primary: the replica that would take over if it stopped now; all zeros if none is
      * fit. */

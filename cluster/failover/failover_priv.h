@@ -237,7 +237,7 @@ bool group__may_blame(struct group *g, uint64_t silent_ms);
 void group__lead(struct group *g);
 void group__follow(struct group *g);
 /* Decides whether a member that does not have all acknowledged writes in memory may be promoted
- * (recovery.c). docs/operating/failover.md has these rules as a table. */
+ * (recovery.c). README.md has these rules as a table. */
 enum group_recovery group__recovery(struct group *g, bool *is_best_out);
 /* Returns the error reply for a CLUSTER FAILOVER that has not made this member primary. */
 const char *group__request_obstacle(struct group *g);

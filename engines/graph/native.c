@@ -87,7 +87,7 @@ static bool is_label_and_property(const struct gargs *a, struct bytes first, str
 }
 
 /* True if the arguments begin with a node name. `name Label {json}` has the same shape as `Label
- * property {json}`, which stores the JSON as a string. The spelling decides (docs/guides/graph.md):
+ * property {json}`, which stores the JSON as a string. The spelling decides:
  * a label begins with a capital or a colon, and has no digits if it begins in lower case. */
 static bool begins_with_name(const struct gargs *a)
 {

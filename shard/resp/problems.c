@@ -1,5 +1,5 @@
 /* shard/resp/problems.c: decides what is wrong with a node (see problems.h). Each code has a row in
- * docs/operating/problems.md. A field that an older release lacks reads as 0 or as empty. */
+ * docs/operating/troubleshooting.md. A field that an older release lacks reads as 0 or as empty. */
 #include "shard/resp/problems.h"
 
 #include <stdarg.h>
@@ -166,7 +166,7 @@ static void find_in_copies(struct bytes info, struct buf *list)
     if (is_standby && (gaps > 0 || lag_s > 60))
         problems_add(
             list, "standby", SEVERITY_WARNING,
-            "this second site lacks a whole copy of %.0f slots, and is %.0f s behind: see "
+            "this standby lacks a whole copy of %.0f slots, and is %.0f s behind: see "
             "`moonctl import status`. `moonctl cluster set --follow URL` keeps it following",
             gaps, lag_s);
     if (!is_standby && is(info, "site_closed", "1"))

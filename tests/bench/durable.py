@@ -132,7 +132,7 @@ def measure_disk(server, ctl, options):
     writers.stop()
     while facts(server)["aof_rewrite_in_progress"] != "0":
         time.sleep(0.1)
-    logged = writers.requests * 87  # A SET takes 87 bytes in the WAL (docs/operating/node.md).
+    logged = writers.requests * 87  # A SET takes 87 bytes in the WAL.
     return {"disk, times the data": disk_bytes(server) / live, "disk: most at a time": most / live, "disk: all that was logged": logged / live,
             "disk: checkpoints": int(facts(server)["aof_rewrites"])}
 

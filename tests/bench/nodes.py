@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""What a job queue gets from three primaries at their one address, beside one node. It writes the table of docs/operating/more-nodes.md.
+"""What a job queue gets from three primaries at their one address, beside one node. It writes the table of docs/operating/sizing.md.
 
     tests/bench/nodes.py [--seconds 5] [--print]
 
@@ -27,7 +27,7 @@ from built import command  # noqa: E402
 from moonlib.cluster import SLOTS, Cluster, soon  # noqa: E402
 from moonlib.server import free_port, start_moon  # noqa: E402
 
-PAGE = TESTS.parent / "docs/operating/more-nodes.md"
+PAGE = TESTS.parent / "docs/operating/sizing.md"
 ONE_WAY_SECONDS, WARM_SECONDS = 0.0005, 4
 # Each has its program, its rule, and the count of finished jobs.
 QUEUES = {

@@ -1,5 +1,5 @@
 """Runs cluster clients with their default options while primaries change, on Moon and on a cluster of redis-servers. With -s it prints
-each client's errors and stalls, which is the source of the table in docs/start/clients.md. A name with `-tuned` uses the options advised
+each client's errors and stalls, which is the source of the advice in docs/guides/clients.md. A name with `-tuned` uses the options advised
 there.
 
 Each program adds 0, 1, 2 … to the sets `<name>:<number % 12>` through one client object, prints `ok <number>` or

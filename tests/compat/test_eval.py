@@ -130,7 +130,7 @@ LIBRARIES = [
     "return {cmsgpack.unpack(cmsgpack.pack(1,'a',{1,2}))}", "return cmsgpack.unpack('\\204')", "return struct.pack('>I4bs',1,2,'x')", "return {struct.unpack('>HH','\\0\\1\\0\\2')}", "return struct.size('bhil')",
     "return bit.band(5,3)", "return bit.tohex(-1)", "return bit.lshift(1,31)", "return redis.sha1hex(cjson.encode({a=1}))",
 ]
-# These differ in Lua 5.4 or are missing. See docs/reference/compatibility/scripts.md.
+# These differ in Lua 5.4 or are missing. See docs/reference/differences.md.
 DIFFERENT = {  # This maps a script to the start of Moon's reply.
     "return 7//2": b":3",
     "return #setmetatable({}, {__len=function() return 5 end})": b":5",

@@ -130,7 +130,7 @@ def test_the_slow_logs_have_each_command_once_and_name_its_client(servers):
         assert logged(servers[1].client(), servers[2]) == logged(servers[0].client(), servers[:1])
 
 
-# Why a script's pushes differ at the one address (docs/operating/proxy.md).
+# Why a script's pushes differ at the one address.
 DIFFERENT = {"channels: of scripts": "a script's PUBLISH counts the subscribers of one node",
              "tracking: somebody else is told": "the error for an unknown target says that it must be on the same node"}
 CASES = {**{f"channels: {name}": (script, {"a": 2, "b": 3, "c": 2}, "") for name, script in SCRIPTS.items()},

@@ -7,6 +7,9 @@ import sys
 from moonlib.server import moon_binary
 from pages import ROOT, all_pages
 
+INDEX, INTERNALS = ROOT / "docs/README.md", ROOT / "docs/internals"
+MANUAL = [page for page in all_pages() if page.parent != ROOT and INTERNALS not in page.parents]
+
 
 def test_the_generated_pages_are_fresh(tmp_path):
     done = subprocess.run([sys.executable, ROOT / "deploy/manual/reference", os.path.dirname(os.path.abspath(moon_binary())), tmp_path],
@@ -26,13 +29,14 @@ def test_the_benchmarks_page_is_short():
     assert len((ROOT / "docs/reference/benchmarks.md").read_text("utf-8").splitlines()) <= 250
 
 
-def test_the_index_lists_every_page():
-    """A folder that has its own README.md is listed through that file, which must then list the folder's pages."""
-    def linked_from(index):
-        return {(index.parent / link).resolve() for link in re.findall(r"\]\(([^)#]+)", index.read_text("utf-8"))}
+def linked_from(page):
+    return {(page.parent / link).resolve() for link in re.findall(r"\]\(([^)#]+)", page.read_text("utf-8"))}
 
-    index = ROOT / "docs/README.md"
-    listed = linked_from(index)
-    for inner in [page for page in listed if page.name == "README.md" and ROOT / "docs" in page.parents]:
-        listed |= {page for page in linked_from(inner) if page.parent == inner.parent}
-    assert [str(page.relative_to(ROOT)) for page in all_pages() if page.parent != ROOT and page not in listed | {index}] == []
+
+def test_the_index_lists_every_page():
+    assert [str(page.relative_to(ROOT)) for page in MANUAL if page not in linked_from(INDEX) | {INDEX}] == []
+
+
+def test_the_manual_links_to_no_notes_for_maintainers():
+    assert [f"{page.name}: {target}" for page in MANUAL for target in linked_from(page)
+            if target.name in ("DESIGN.md", "FORMAT.md") or INTERNALS in target.parents] == []

@@ -12,7 +12,7 @@ from moonlib.packages import ROOT
 from moonlib.resp import ReplyError
 from moonlib.setups import FULL
 
-MANUAL = (ROOT / "docs/reference/cypher-functions.md").read_text(encoding="utf-8")
+MANUAL = (ROOT / "docs/reference/cypher.md").read_text(encoding="utf-8")
 LEAST, MOST = -2**63, 2**63 - 1
 
 

@@ -220,7 +220,7 @@ def test_errors_name_their_cause(g):
 
 def test_the_examples_of_the_manual(g):
     g.rows("CREATE (:Page {url: 'a'}), (:City {name: 'Oslo'})-[:ROAD {km: 9}]->(:City {name: 'Rome'}), (:Movie {title: 'Jungle', embedding: vecf32([1, 1, 1])})")
-    examples = re.findall(r"```cypher\n(.*?)```", (ROOT / "docs/reference/graph-procedures.md").read_text(encoding="utf-8"), re.S)
+    examples = re.findall(r"```cypher\n(.*?)```", (ROOT / "docs/reference/cypher.md").read_text(encoding="utf-8"), re.S)
     assert [g.rows(example) for example in examples] == [[["a", 1]], [[["Oslo", "Rome"], 9]], [], [["Jungle"]], [], [["Jungle"]]]
     assert g.rows("CALL db.meta.stats()") == [[{"Page": 1, "City": 2, "Movie": 1}, {"ROAD": 1}, 1, 4, 3, 1, 6]]
 

@@ -20,7 +20,7 @@ RECV_BYTES = 1 << 16
 SILENT_SECONDS_MAX = 60.0
 PROCESS_SECONDS_MAX = 120.0
 STOPS = "the server is shutting down"
-# A member of a cluster that is stopping retries nothing, and gives these errors (docs/operating/proxy.md).
+# A member of a cluster that is stopping retries nothing, and gives these errors.
 DID_NOT_RUN, MAY_HAVE_RUN = ("TRYAGAIN ", "CLUSTERDOWN "), "IOERR "
 FORK = multiprocessing.get_context("fork")
 

@@ -1,27 +1,17 @@
-"""Checks the four tutorials: their code must match cli/examples, and their output must be what that code prints with the real model."""
+"""Checks that the four example programs with an embedding model print what their README shows."""
 import re
-import textwrap
 
 import pytest
 
 from moonlib.cluster import start_cluster
 from moonlib.packages import PYTHON_SDK, ROOT, python_with, run, url_of
 
-PAGES = sorted((ROOT / "docs/tutorials").glob("*.md"))
 EXAMPLES = ROOT / "cli/examples"
-each_page = pytest.mark.parametrize("page", PAGES, ids=lambda page: page.stem)
+SHOWN = dict(re.findall(r"```console\n\$ python (\S+)\n(.*?)```", (EXAMPLES / "README.md").read_text(), re.S))
 
 
-def blocks(page, language):
-    return re.findall(rf"```{language}\n(.*?)```", page.read_text(), re.S)
-
-
-@each_page
-def test_the_code_is_that_of_the_program(page):
-    programs = (EXAMPLES / f"{page.stem.replace('-', '_')}.py").read_text() + (EXAMPLES / "common.py").read_text()
-    assert len(PAGES) == 4 and blocks(page, "python")
-    for block in blocks(page, "python"):
-        assert any(textwrap.indent(block, " " * depth) in programs for depth in (0, 4, 8, 12)), block
+def test_the_readme_shows_every_program_that_needs_the_model():
+    assert set(SHOWN) == {str(path.relative_to(ROOT)) for path in EXAMPLES.glob("*.py") if re.search(r"^from common import .*\bembed\b", path.read_text(), re.M)}
 
 
 @pytest.fixture(name="python", scope="module")
@@ -42,10 +32,9 @@ def fixture_nodes(request, shared_node):
 
 @pytest.mark.full
 @pytest.mark.timeout(1800)
-@each_page
-def test_the_program_prints_what_the_page_shows(python, nodes, page):
+@pytest.mark.parametrize("program", SHOWN)
+def test_the_program_prints_what_the_readme_shows(python, nodes, program):
     """The first run downloads all-MiniLM-L6-v2."""
-    command, shown = blocks(page, "console")[0].split("\n", 1)
-    printed = run(python, *command.split()[2:], cwd=ROOT, MOON_URL=url_of(nodes[0]))
-    assert re.fullmatch(".*".join(map(re.escape, shown.split("…"))), printed, re.S), printed
+    printed = run(python, program, cwd=ROOT, MOON_URL=url_of(nodes[0]))
+    assert re.fullmatch(".*".join(map(re.escape, SHOWN[program].split("…"))), printed, re.S), printed
     assert [node.client().call("DBSIZE") for node in nodes] == [0] * len(nodes)

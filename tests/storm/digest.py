@@ -85,7 +85,7 @@ def keys_only(found):
 
 
 def as_captured(found):
-    """Keeps what change data capture carries: keys and functions, but not the time at which XREADGROUP ran (docs/guides/cdc.md)."""
+    """Keeps what change data capture carries: keys and functions, but not the time at which XREADGROUP ran."""
     def timeless(entry):
         if not isinstance(entry, dict) or entry["type"] != "stream":
             return entry
@@ -96,7 +96,7 @@ def as_captured(found):
 
 
 def as_redis_holds(found):
-    """Keeps what Redis 7.0 can hold: no engine values, no JavaScript, no TTLs of elements, no BLESS and no XNACK (docs/operating/psync.md)."""
+    """Keeps what Redis 7.0 can hold: no engine values, no JavaScript, no TTLs of elements, no BLESS and no XNACK (docs/reference/differences.md)."""
     def stream(value):
         there = {entry[0] for entry in value["entries"]}
         groups = {name: {**group, "consumers": [consumer for consumer in group["consumers"] if consumer],

@@ -26,7 +26,7 @@ SEED = int(os.environ.get("MOON_STORM_SEED", "1"))
 ROUNDS = int(os.environ.get("MOON_AMPLIFY_ROUNDS", "40" if FULL else "1"))  # A round builds each state once, with another one on top.
 SECONDS = float(os.environ.get("MOON_AMPLIFY_SECONDS", "inf"))
 QUOTA, NEIGHBOURS_KEYS = 2 << 20, 1000
-# The allowances of docs/guides/workspace.md: 8 MiB for indexes, and 16 MiB for what connections keep. A write may exceed the quota once.
+# The allowances of a workspace: 8 MiB for indexes, and 16 MiB for what connections keep. A write may exceed the quota once.
 STORED_MAX = QUOTA * 5 // 4 + (8 << 20) + QUOTA
 WAL_SPARE_BYTES = 2 * 2 * (5 << 18)  # Each of the two shards keeps two spare buffers for its WAL.
 USED_MAX = STORED_MAX + (16 << 20) + WAL_SPARE_BYTES

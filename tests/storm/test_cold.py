@@ -22,7 +22,7 @@ pytestmark = pytest.mark.full
 SEED = int(os.environ.get("MOON_STORM_SEED", "1"))
 ROUNDS = int(os.environ.get("MOON_AMPLIFY_ROUNDS", "1"))  # A round sends one command in each way.
 LIMIT, QUOTA, COPIES, NEIGHBOURS_KEYS = 160 << 20, 20 << 20, 80, 10_000
-ADDRESS_SPACE = 320 << 20  # What docs/operating/sizing.md asks for instead of LIMIT.
+ADDRESS_SPACE = 320 << 20  # What a node needs under `ulimit -v` instead of LIMIT.
 # The neighbour's values are too small to be offloaded, so they leave no room.
 SETTINGS = ["--maxmemory", "128mb", "--disk-offload", "yes", "--disk-offload-min-value-size", "16kb", "--workspace-time-share", 100,
             "--enable-debug-command", "yes"]

@@ -204,7 +204,7 @@ class Ways:
 
 def without_nobody(value):
     """Drops the consumer with the empty name from a stream. On a peer, that consumer holds the released entries
-    (docs/operating/psync.md)."""
+    (docs/reference/differences.md)."""
     if value["type"] != "stream":
         return value
     groups = {name: {**group, "consumers": list(filter(None, group["consumers"]))} for name, group in value["value"]["groups"].items()}

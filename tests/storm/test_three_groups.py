@@ -18,7 +18,7 @@ UNEQUAL = re.compile(r"rand|spop|scan|ttl|time|expire$|setex$|claim|profile|slow
                      r"^eval|^fcall|^ws|^temporal|^ft\.|^mq|^xpending|^xreadgroup|^pubsub|publish|^himport|^query|^topk|^pfcount|^graph\.(list|udf)|"
                      r"^ts\.(m|query|incrby|decrby)")
 UNEQUAL_WORDS = {"*", "EX", "PX", "BLOCK"}
-# A cluster refuses these commands over several nodes, as docs/operating/proxy.md says. A rule's keys must be in one slot.
+# A cluster refuses these commands over several nodes, as docs/reference/proxy-commands.md says. A rule's keys must be in one slot.
 REFUSED = re.compile(r"^(move|swapdb|keys|bless scan|ts\.createrule|sort.* (by|get) |copy .* db )")
 RUN_EACH = """local at, all = 1, {}
 while at < #ARGV do all[#all + 1] = {redis.pcall(unpack(ARGV, at + 1, at + ARGV[at]))} at = at + ARGV[at] + 1 end

@@ -69,7 +69,7 @@ static enum log_check_exit check_raft_log(struct io *io)
         (void)printf(
             "the Raft log is damaged: %s\nA repair cuts it there, and deletes no key. A member of "
             "a cluster gets the rest from the others. A single node loses the later changes of its "
-            "slots and of its role as a second site, and in cluster mode those of its users\n",
+            "slots and of its role as a standby, and in cluster mode those of its users\n",
             why);
         if (!config.log_repair) return LOG_CHECK_DAMAGED;
         rc = rl_repair(io, dir, why, sizeof why);

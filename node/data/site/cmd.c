@@ -523,7 +523,7 @@ static const struct cmd_spec subs[] = {
     {.name = "WHOLE", .run_conn = run_whole, .arity = 2, ASKS, .summary = "Records that a standby has a whole copy, and its place with it.", .syntax = ""},
 };
 static const struct cmd_spec rows[] = {
-    {.name = "SITE", .arity = -2, .group = "server", .preset = PRESET_ADMIN, .since = "9.0.0", .complexity = "Depends on subcommand.", .summary = "A container for the commands with which moonctl keeps a second site.", .syntax = "", .subs = subs, .subs_count = COUNT_OF(subs)},
+    {.name = "SITE", .arity = -2, .group = "server", .preset = PRESET_ADMIN, .since = "9.0.0", .complexity = "Depends on subcommand.", .summary = "A container for the commands with which moonctl keeps a standby cluster.", .syntax = "", .subs = subs, .subs_count = COUNT_OF(subs)},
 };
 // clang-format on
 

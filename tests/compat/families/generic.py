@@ -68,7 +68,7 @@ def check_randomkey(pair, _, oracle_raw, moon_raw):
 
 
 def check_idle_time(pair, oracle_s, moon_s):
-    """Allows the two differences of docs/reference/compatibility/keys.md. They show only in a slow run, so they are not in DIFFERENCES."""
+    """Allows two known differences from Redis. They show only in a slow run, so they are not in DIFFERENCES."""
     [offload, policy] = pair.m.pipeline_raw([("CONFIG", "GET", name) for name in ("disk-offload", "maxmemory-policy")])
     if b"yes" in offload:
         return None if 0 <= moon_s < oracle_s else "Moon's key has been idle for longer"

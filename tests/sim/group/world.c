@@ -105,7 +105,7 @@ static bool have_parted(const struct world_node *a, const struct world_node *b)
            lineage_compare(&x, &y) == LINEAGE_PARTED;
 }
 
-/* Returns true if docs/operating/failover.md allows this promotion to lose what clients have seen.
+/* Returns true if cluster/failover/README.md allows this promotion to lose what clients have seen.
  * In the sync modes, that needs a recovery from a damaged disk while no in-sync member has an
  * intact one. */
 static bool may_lose(struct world *w, const struct world_node *promoted,

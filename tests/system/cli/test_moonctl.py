@@ -1,4 +1,4 @@
-"""Tests moonctl against real nodes, as docs/operating/moonctl.md describes it. The verbs for files, bench and raft have their own tests."""
+"""Tests moonctl against real nodes. The verbs for files, bench and raft have their own tests."""
 import concurrent.futures
 import contextlib
 import json

@@ -1,4 +1,4 @@
-"""moonctl shell on a cluster's ordinary port (docs/operating/moonctl.md)."""
+"""moonctl shell on a cluster's ordinary port."""
 import subprocess
 
 from moonlib.cluster import start_cluster

@@ -1,4 +1,4 @@
-"""Tests the agent, gossip and recovery from an operator's view (docs/operating/agent.md). tests/sim/sim_agent.c tests the planner alone."""
+"""Tests the agent, gossip and recovery from an operator's view (docs/operating/cluster.md). tests/sim/sim_agent.c tests the planner alone."""
 import concurrent.futures
 import contextlib
 import json

@@ -1,4 +1,4 @@
-"""The list of problems (docs/operating/problems.md). Each test causes some, sees them wherever they are shown, and follows their remedy."""
+"""The list of problems (docs/operating/troubleshooting.md). Each test causes some, sees them wherever they are shown, and follows their remedy."""
 import contextlib
 import json
 import os
@@ -83,7 +83,7 @@ def add(cluster: Cluster, primary: Node | None = None, *args: str) -> Node:
 def test_the_manual_has_every_code_and_no_other():
     sources = "".join(Path(ROOT, name).read_text() for name in ("shard/resp/problems.c", "cluster/agent/survey.c", "cli/status.c"))
     codes = re.findall(r'(?:problems_add\(\s*&?\w+|report\(\s*&?s, [\w>-]+),\s*"([\w-]+)"|"([\w-]+)", (?:SEVERITY|"tls_)', sources)
-    rows = re.findall(r"^\| (`.*?) \|", Path(ROOT, "docs/operating/problems.md").read_text(), re.M)
+    rows = re.findall(r"^\| (`.*?) \|", Path(ROOT, "docs/operating/troubleshooting.md").read_text().split("\n## Problems")[1], re.M)
     assert {a or b for a, b in codes} == set(re.findall(r"`(.*?)`", "".join(rows)))
 
 

@@ -1,4 +1,4 @@
-"""Tests how zones are reported, and how primaries are spread over them (docs/operating/agent.md)."""
+"""Tests how zones are reported, and how primaries are spread over them (docs/operating/cluster.md)."""
 import contextlib
 
 from moonlib.apart import moonctl

@@ -137,7 +137,7 @@ def test_every_moment_restores_and_the_stream_goes_on(mode, new_clock, tmp_path)
                     if rng.random() < 0.4:
                         world.set_a_clock()
                     let_pass(rng.uniform(0.2, 1.5), "the load runs")
-                    if words == ["master"]:  # To lose a new primary before its base is copied leaves a gap (docs/operating/backup.md).
+                    if words == ["master"]:  # To lose a new primary before its base is copied leaves a gap (cli/backup/README.md).
                         await_archive(url, now())
                     moments.append((time.time(), f"before {name} {words}"))
                     print(now(), name, *words, flush=True)

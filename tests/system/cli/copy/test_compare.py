@@ -1,4 +1,4 @@
-"""A second site is compared with its source all the time, and what differs is copied again (docs/start/moving.md)."""
+"""A second site is compared with its source all the time, and what differs is copied again (docs/operating/standby.md)."""
 import contextlib
 import glob
 from pathlib import Path

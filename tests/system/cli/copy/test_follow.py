@@ -137,7 +137,7 @@ def test_commands_over_several_slots_reach_a_cluster(tmp_path):
 
 @pytest.mark.parametrize("primaries", [0, 2], ids=["redis", "moon"])
 def test_the_rules_of_the_manual_suffice_for_the_source_user(primaries):
-    rows = re.findall(r"^\| (?:any|Moon) \| (?:also )?`(.*)` \|$", Path(ROOT, "docs/start/moving.md").read_text(encoding="utf-8"), re.M)
+    rows = re.findall(r"^\| (?:any|Moon) \| (?:also )?`(.*)` \|$", Path(ROOT, "docs/operating/moving.md").read_text(encoding="utf-8"), re.M)
     rules = " ".join(rows if primaries else rows[:1]).replace("\\", "").split()
     with start_cluster(primaries, **OPTIONS) if primaries else start_oracle(args=["--repl-diskless-sync-delay", 0]) as source, start_moon() as target:
         first = source.nodes[0] if primaries else source

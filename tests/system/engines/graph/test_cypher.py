@@ -194,5 +194,5 @@ def test_only_what_is_held_counts_against_the_memory_cap(c):
 
 
 def test_the_examples_of_the_manual(c):
-    examples = re.findall(r"```cypher\n(.*?)```", Path(ROOT, "docs/guides/cypher.md").read_text(encoding="utf-8"), re.S)
+    examples = re.findall(r"```cypher\n(.*?)```", Path(ROOT, "docs/guides/graph.md").read_text(encoding="utf-8"), re.S)
     assert [rows(c, example) for example in examples] == [None, [[b"Gothenburg", 290], ["Malmö".encode(), 560]], None]

@@ -122,7 +122,7 @@ def test_every_command_of_redis_and_valkey_exists_or_the_manual_says_why_not(c):
     theirs = {name for path in Path(ROOT, "tests/fixtures/command-names").glob("*.txt") for name in path.read_text().splitlines()}
     # A name of two words may be one command whose first argument chooses what it does, such as FT.CURSOR READ.
     missing = {name for name in theirs - ours if name.split()[0] not in ours - containers}
-    page = Path(ROOT, "docs/reference/compatibility/README.md").read_text().split("## Commands that Moon lacks")[1].split("\n## ")[0]
+    page = Path(ROOT, "docs/reference/differences.md").read_text().split("## Commands that Moon lacks")[1].split("\n## ")[0]
     excused = {name for names in re.findall(r"^\| ([A-Z ,]+) \| .{20,} \|$", page, re.M) for name in names.split(", ")}
     assert len(theirs) > 580 and missing == excused
 

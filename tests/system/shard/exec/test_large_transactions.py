@@ -1,4 +1,4 @@
-"""A transaction or script that has begun runs to its end. See "Large transactions" in docs/guarantees.md."""
+"""A transaction or script that has begun runs to its end."""
 import pathlib
 import secrets
 

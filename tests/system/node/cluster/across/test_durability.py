@@ -1,4 +1,4 @@
-"""In async mode too, nobody sees a part of a transaction that can still abort, and none outlives what it has read (docs/guarantees.md)."""
+"""In async mode too, nobody sees a part of a transaction that can still abort, and none outlives what it has read (docs/concepts/guarantees.md)."""
 import os
 import select
 import signal

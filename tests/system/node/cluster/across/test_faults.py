@@ -1,4 +1,4 @@
-"""No failure halves a transaction across nodes, or loses one that was acknowledged (docs/guarantees.md)."""
+"""No failure halves a transaction across nodes, or loses one that was acknowledged (docs/concepts/guarantees.md)."""
 import concurrent.futures
 import contextlib
 import datetime

@@ -1,4 +1,4 @@
-"""Scripts and functions go to the node of their declared keys, and run there for as long as they can (docs/operating/proxy.md#scripts)."""
+"""Scripts and functions go to the node of their declared keys, and run there for as long as they can (docs/operating/proxy.md)."""
 import signal
 
 import pytest

@@ -1,4 +1,4 @@
-"""Clients that are blocked on keys of several nodes wait in the same queues as others, and a push wakes one (docs/guarantees.md)."""
+"""Clients that are blocked on keys of several nodes wait in the same queues as others, and a push wakes one (docs/concepts/guarantees.md)."""
 import contextlib
 import functools
 import select

@@ -383,7 +383,7 @@ if FULL:
 
     @pytest.mark.parametrize("keys_moved", [0, 5])
     def test_redis_cli_fixes_a_slot_under_load(keys_moved):
-        """If both nodes have keys of the slot, the load uses other slots. docs/operating/migration.md explains why."""
+        """If both nodes have keys of the slot, the load uses other slots. docs/reference/differences.md explains why."""
         with start_cluster(primaries=2, shards=2, args=ARGS) as cluster, load(cluster.nodes[0], "fix"):
             source, target = cluster.primaries
             slot, tag = (3300, "{b}") if keys_moved else (0, TAGS[0])

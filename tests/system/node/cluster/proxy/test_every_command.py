@@ -1,5 +1,5 @@
 """Through the cluster's single address, every command must answer as one node with all data and clients would, or explain why it cannot
-(docs/reference/one-address.md)."""
+(docs/reference/proxy-commands.md)."""
 import pathlib
 import re
 import struct
@@ -40,7 +40,7 @@ def heard(client):
 
 def test_every_command_without_keys_is_decided(nodes):
     """A new command must get a row in the manual's table, which forces a decision on what it does across several nodes."""
-    table = pathlib.Path(ROOT, "docs/reference/one-address.md").read_text("utf-8").split("## Commands without keys")[1].split("\n## ")[0]
+    table = pathlib.Path(ROOT, "docs/reference/proxy-commands.md").read_text("utf-8").split("## Commands without keys")[1].split("\n## ")[0]
     named = {name.lower() for row in re.findall(r"^\| ([^|]*) \|", table, re.MULTILINE) for name in re.split(r", | and ", row)}
     undecided = []
     for top in nodes[0].call("COMMAND"):

@@ -1,4 +1,4 @@
-"""Tests offloading values to disk (docs/operating/offload.md)."""
+"""Tests offloading values to disk (docs/operating/sizing.md)."""
 import json
 import os
 import pathlib

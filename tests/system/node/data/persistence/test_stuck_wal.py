@@ -1,4 +1,4 @@
-"""Tests a node whose disk fills up in the middle of a large script. See "When the disk fills up during a write" in docs/guarantees.md."""
+"""Tests a node whose disk fills up in the middle of a large script. Its reply waits, and then becomes IOERR."""
 import pytest
 
 from moonlib import psync

@@ -1,4 +1,4 @@
-"""A replica compares its keys with its primary's, and copies the slots that differ (docs/operating/group-replication.md)."""
+"""A replica compares its keys with its primary's, and copies the slots that differ (docs/operating/failover.md)."""
 import contextlib
 import glob
 import itertools

@@ -1,4 +1,4 @@
-"""Tests replicas in a cluster (docs/operating/group-replication.md). tests/compat/test_group_replicas.py runs random commands of all
+"""Tests replicas in a cluster (docs/operating/failover.md). tests/compat/test_group_replicas.py runs random commands of all
 families on them."""
 import contextlib
 import select
