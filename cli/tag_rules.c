@@ -16,9 +16,11 @@ static const struct resp_value *ask_list(struct peer *node)
 
 struct tag_rules tag_rules_of(struct peer *node)
 {
-    const struct resp_value *list = fields_get(ask_list(node), "rules");
+    const struct resp_value *all = ask_list(node), *list = fields_get(all, "rules");
     struct tag_rules rules = {0};
-    for (uint32_t i = 0; i < list->count; i++)
+    (void)tag_rules_parse(fields_get(all, "stored")->text, &rules);
+    /* Release 0.3 has only this field. */
+    for (uint32_t i = rules.len > 0 ? list->count : 0; i < list->count; i++)
         (void)tag_rules_change(&rules, list->items[i].text, true);
     return rules;
 }
@@ -32,8 +34,13 @@ void tag_rules_use_for_target(struct peer *node)
 void tag_rules_bring(struct peer *target, const struct tag_rules *rules)
 {
     for (struct bytes rest = tag_rules_text(rules); rest.len > 0;) {
-        const char *rule = cli_keep(tag_rules_next(&rest));
-        const struct resp_value *reply = PEER_TRY(target, "CLUSTER", "TAGRULES", "ADD", rule);
+        struct tag_rule stored = tag_rules_take(&rest);
+        const char *rule = cli_keep(stored.text);
+        const struct resp_value *reply =
+            stored.is_legacy ? PEER_TRY(target, "CLUSTER", "TAGRULES", "ADD", rule, "LEGACY")
+                             : NULL;
+        if (reply == NULL || bytes_begins(reply->text, "ERR Try ")) /* That is release 0.3. */
+            reply = PEER_TRY(target, "CLUSTER", "TAGRULES", "ADD", rule);
         if (reply->type == RESP_ERROR)
             fprintf(stderr, "the target does not take the tag rule %s: %.*s\n", rule,
                     BYTES_ARG(reply->text));
@@ -65,7 +72,7 @@ static struct bytes fate_of(const struct resp_value *families, struct bytes rule
     for (const struct resp_value *f = families->items; f < families->items + families->count; f++) {
         if (f->count < 4) continue;
         struct rule_text prefix = rule_prefix(f->items[0].text);
-        if (tag_rules_match(&alone, rule_bytes(&prefix)) == 0) continue;
+        if (tag_rules_match(&alone, rule_bytes(&prefix)).rule.reach == 0) continue;
         *spent_us += f->items[2].integer;
         if (busiest == NULL || f->items[1].integer > busiest->items[1].integer) busiest = f;
     }
@@ -160,7 +167,9 @@ static void show_progress(struct members *members, struct peer *node)
     const struct resp_value *list = ask_list(node);
     struct bytes phase = fields_get(list, "phase")->text;
     uint64_t keys = (uint64_t)fields_get(list, "keys")->integer;
-    if (bytes_is(phase, "sending") || bytes_is(phase, "moving"))
+    if (fields_get(list, "moved")->integer > 0)
+        cli_progress("%lld keys have moved", (long long)fields_get(list, "moved")->integer);
+    else if (bytes_is(phase, "sending") || bytes_is(phase, "moving"))
         cli_progress("%.*s: %llu of %llu keys", BYTES_ARG(phase),
                      (unsigned long long)(done < keys ? done : keys), (unsigned long long)keys);
     else if (bytes_is(phase, "waiting"))
@@ -193,13 +202,12 @@ enum cli_exit cli_cluster_tag_rules(int argc, char **argv)
 {
     struct peer node = PEER("cluster tag-rules");
     bool forces = false;
-    const struct args_option options[] = {
-        {.name = "force",
-         .kind = ARGS_FLAG,
-         .target = &forces,
-         .help = "move more than 100,000 keys or 64 MB, whose clients wait meanwhile"},
-        PEER_OPTIONS(&node),
-        OUTPUT_OPTIONS};
+    const struct args_option options[] = {{.name = "force",
+                                           .kind = ARGS_FLAG,
+                                           .target = &forces,
+                                           .help = "move more than 100,000 keys or 64 MB"},
+                                          PEER_OPTIONS(&node),
+                                          OUTPUT_OPTIONS};
     struct args args = ARGS(
         "moonctl cluster tag-rules list|add|remove [RULE] [OPTION…]", options,
         "A tag rule keeps all keys that begin alike on one node, as a common {hash tag} would.\n"

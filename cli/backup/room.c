@@ -170,7 +170,8 @@ static struct weight *slot_of(const struct scale *s, const struct slot_set *slot
     const struct load *l = s->room->load;
     if (!bytes_has_prefix(key, l->prefix) || !selection_has(l->selection, key)) return NULL;
     uint16_t was = slot_by_rules(&s->snapshot.tag_rules, key);
-    bool is_tied = takes_all(l) && !l->merges && tag_rules_match(&s->snapshot.tag_rules, key) > 0;
+    bool is_tied =
+        takes_all(l) && !l->merges && tag_rules_match(&s->snapshot.tag_rules, key).rule.reach > 0;
     return slot_set_has(slots, was) ? &s->room->slots[is_tied ? was : slot_of_key(key)] : NULL;
 }
 

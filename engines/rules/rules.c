@@ -4,6 +4,7 @@
 #include <pthread.h>
 
 #include "engines/engines.h"
+#include "shard/base/memory/budget.h"
 #include "shard/exec/engines.h"
 #include "shard/exec/shard.h"
 
@@ -30,11 +31,18 @@ static struct engine_state *state_of(const struct shard *s)
 
 /* ---- Noting keys */
 
+/* The notes count as work memory, so that a full cache evicts nothing for them. */
+static void free_notes(struct engine_state *e)
+{
+    budget_count_as_work(-(int64_t)e->notes.cap);
+    buf_free(&e->notes);
+    if (e->recent != NULL) mem_free(MEM_CLUSTER, e->recent, RECENT_NOTES * sizeof *e->recent);
+}
+
 void rules_watch(struct shard *s, const struct tag_rules *to)
 {
     struct engine_state *e = state_of(s);
-    buf_free(&e->notes);
-    if (e->recent != NULL) mem_free(MEM_CLUSTER, e->recent, RECENT_NOTES * sizeof *e->recent);
+    free_notes(e);
     *e = (struct engine_state){.host = e->host, .to = to, .notes.tag = MEM_CLUSTER};
     if (to != NULL) e->recent = mem_zalloc(MEM_CLUSTER, RECENT_NOTES * sizeof *e->recent);
     engine_listen(e->host, to != NULL);
@@ -64,9 +72,11 @@ void rules_note(struct shard *s, uint8_t db, struct bytes name)
     if (e->notes.len > 0 && memcmp(e->notes.data + *at, &n, sizeof n) == 0 &&
         bytes_equal(bytes_view(e->notes.data + *at + sizeof n, name.len), name))
         return;
+    size_t before = e->notes.cap;
     *at = e->notes.len;
     buf_add(&e->notes, &n, sizeof n);
     buf_add_bytes(&e->notes, name);
+    budget_count_as_work((int64_t)(e->notes.cap - before));
 }
 
 struct rules_watched rules_watched(const struct shard *s)
@@ -162,8 +172,7 @@ static struct engine_state *open_state(struct engine_host *host)
 
 static void close_state(struct engine_state *e)
 {
-    buf_free(&e->notes);
-    if (e->recent != NULL) mem_free(MEM_CLUSTER, e->recent, RECENT_NOTES * sizeof *e->recent);
+    free_notes(e);
     mem_free(MEM_ENGINE, e, sizeof *e);
 }
 

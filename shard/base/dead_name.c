@@ -7,7 +7,7 @@
 struct bytes dead_name_of(struct bytes queue, struct arena *arena)
 {
     struct bytes own = slot_has_tag(queue) ? scope_strip(queue) : queue;
-    bool braces = !slot_has_tag(own) && !slot_is_ruled(queue);
+    bool braces = !slot_has_tag(own) && !tag_rules_match(slot_rules(), queue).rule.is_legacy;
     struct bytes suffix = braces ? BYTES_LIT("}" DEAD_NAME_SUFFIX) : BYTES_LIT(DEAD_NAME_SUFFIX);
     size_t len = braces + own.len + suffix.len;
     uint8_t *name = arena_alloc(arena, len);
@@ -32,6 +32,6 @@ struct bytes dead_name_queue(struct bytes key)
 bool dead_name_fits(const struct tag_rules *rules, struct bytes key)
 {
     struct bytes queue = dead_name_queue(key);
-    return queue.len > 0 && slot_has_tag(key) == (tag_rules_match(rules, queue) == 0) &&
+    return queue.len > 0 && slot_has_tag(key) != tag_rules_match(rules, queue).rule.is_legacy &&
            slot_by_rules(rules, key) == slot_by_rules(rules, queue);
 }

@@ -1,6 +1,6 @@
 /* shard/base/dead_name.h: the name of the stream with a queue's dead letters. It must be in the queue's
- * slot, so it depends on whether a tag rule matches the queue. Data that comes to a place with other
- * rules therefore needs another name there. */
+ * slot, so it is the queue's name in braces. Only a legacy tag rule ignores those, and needs a name
+ * without them. Data that comes to a place with other legacy rules needs another name there. */
 #ifndef MOON_BASE_DEAD_NAME_H
 #define MOON_BASE_DEAD_NAME_H
 

@@ -84,8 +84,7 @@ struct rule_text rule_prefix(struct bytes rule)
     struct bytes tag;
     int last = rule_split(rule, &tag);
     if (last < 0) tag = rule;
-    struct rule_text r = {.len = tag.len < RULE_BYTES_MAX ? (uint32_t)tag.len : RULE_BYTES_MAX};
-    if (r.len > 0) memcpy(r.data, tag.data, r.len);
+    struct rule_text r = rule_text_of(tag);
     if (last >= 0) r.data[r.len++] = (uint8_t)last;
     return r;
 }

@@ -25,6 +25,12 @@ static inline struct bytes rule_bytes(const struct rule_text *r)
 {
     return bytes_view(r->data, r->len);
 }
+static inline struct rule_text rule_text_of(struct bytes text) /* Cuts a longer text. */
+{
+    struct rule_text r = {.len = text.len < RULE_BYTES_MAX ? (uint32_t)text.len : RULE_BYTES_MAX};
+    if (r.len > 0) memcpy(r.data, text.data, r.len);
+    return r;
+}
 /* The result is empty if there is no family, or if some key has a hash tag or a rule already. */
 struct rule_text kinship_family(const struct kinship *k);
 

@@ -1,10 +1,11 @@
 /* shard/base/slot.c: computes a key's slot by Redis Cluster's rule: if the text between the first
- * '{' and the next '}' is not empty, only that text is hashed. Tag rules can make a key's prefix
- * its hash tag in the same way. */
+ * '{' and the next '}' is not empty, only that text is hashed. Tag rules then choose a part of
+ * what would be hashed. */
 #include "shard/base/slot.h"
 
 #include <pthread.h>
 #include <stdatomic.h>
+#include <stdio.h>
 #ifdef __SSE2__
 #include <emmintrin.h>
 #endif
@@ -12,6 +13,7 @@
 #include "shard/base/assert.h"
 #include "shard/base/crc.h"
 #include "shard/base/kinship.h"
+#include "shard/base/scope.h"
 
 static_assert((SLOT_COUNT & (SLOT_COUNT - 1)) == 0, "slots are taken by mask");
 
@@ -60,55 +62,86 @@ static struct tag_rules no_rules, base_rules;
 static const struct tag_rules *_Atomic in_force;
 static _Thread_local struct tag_rules *own_rules;
 
-struct bytes tag_rules_next(struct bytes *text)
+static bool has_capture(struct bytes rule)
 {
-    const uint8_t *space = text->len > 0 ? memchr(text->data, ' ', text->len) : NULL;
-    struct bytes rule =
-        bytes_view(text->data, space != NULL ? (size_t)(space - text->data) : text->len);
-    *text = space != NULL ? bytes_view(space + 1, text->len - rule.len - 1) : BYTES_LIT("");
-    return rule;
+    return rule.len > 0 && memmem(rule.data, rule.len, "{*}", 3) != NULL;
 }
 
-bool tag_rules_has(const struct tag_rules *r, struct bytes rule)
+/* A rule is stored after '}', or after "}REACH}". No legacy rule can begin like that. */
+struct tag_rule tag_rules_take(struct bytes *text)
 {
-    for (struct bytes rest = tag_rules_text(r); rest.len > 0;)
-        if (bytes_equal(tag_rules_next(&rest), rule)) return true;
-    return false;
+    const uint8_t *space = text->len > 0 ? memchr(text->data, ' ', text->len) : NULL;
+    struct bytes word =
+        bytes_view(text->data, space != NULL ? (size_t)(space - text->data) : text->len);
+    *text = space != NULL ? bytes_view(space + 1, text->len - word.len - 1) : BYTES_LIT("");
+    if (word.len == 0 || word.data[0] != '}') return (struct tag_rule){word, SLOT_COUNT, true};
+    uint32_t reach = 0, at = 1;
+    while (at < word.len && at <= 5 && word.data[at] >= '0' && word.data[at] <= '9')
+        reach = reach * 10 + word.data[at++] - '0';
+    bool is_partial = at < word.len && word.data[at] == '}';
+    at = is_partial ? at + 1 : 1;
+    return (struct tag_rule){bytes_view(word.data + at, word.len - at),
+                             is_partial ? reach : SLOT_COUNT, false};
+}
+
+struct tag_rule tag_rules_find(const struct tag_rules *r, struct bytes text)
+{
+    for (struct bytes rest = tag_rules_text(r); rest.len > 0;) {
+        struct tag_rule rule = tag_rules_take(&rest);
+        if (bytes_equal(rule.text, text)) return rule;
+    }
+    return (struct tag_rule){.text = text};
 }
 
 static bool is_rule(struct bytes rule)
 {
     if (rule_split(rule, &(struct bytes){0}) >= 0) return true;
-    for (size_t i = 0; i < rule.len; i++) {
+    for (size_t i = 0, captures = 0; i < rule.len; i++) {
         uint8_t ch = rule.data[i];
-        if (ch <= ' ' || ch == 127 || ch == '{' || ch == '}') return false;
-        if (ch == '*' && (i == 0 || i + 1 == rule.len || rule.data[i + 1] == '*')) return false;
+        bool is_capture = bytes_begins(bytes_view(rule.data + i, rule.len - i), "{*}");
+        if (is_capture ? captures++ > 0 : ch <= ' ' || ch == 127 || ch == '{' || ch == '}')
+            return false;
+        if (ch == '*' && (i == 0 || i + 1 == rule.len)) return false;
+        i += is_capture ? 2 : 0;
+        if ((is_capture || ch == '*') && i + 1 < rule.len && strchr("*{", rule.data[i + 1]) != NULL)
+            return false;
     }
     return rule.len > 0 && rule.len <= RULE_BYTES_MAX;
 }
 
-static bool append(struct tag_rules *r, struct bytes rule)
+static bool append(struct tag_rules *r, struct tag_rule rule)
 {
-    if (rule.len + r->len + (r->len > 0) > sizeof r->text) return false;
+    char mark[16] = "";
+    if (rule.reach == 0) return true;
+    if (!rule.is_legacy || has_capture(rule.text))
+        (void)snprintf(mark, sizeof mark, rule.reach < SLOT_COUNT ? "}%u}" : "}", rule.reach);
+    size_t mark_len = strlen(mark);
+    if (mark_len + rule.text.len + r->len + (r->len > 0) > sizeof r->text) return false;
     if (r->len > 0) r->text[r->len++] = ' ';
-    memcpy(r->text + r->len, rule.data, rule.len);
-    r->len = (uint16_t)(r->len + rule.len);
-    uint8_t initial = rule.data[rule.data[0] == '{'];
+    memcpy(mempcpy(r->text + r->len, mark, mark_len), rule.text.data, rule.text.len);
+    r->len = (uint16_t)(r->len + mark_len + rule.text.len);
+    uint8_t initial = rule.text.data[rule.text.data[0] == '{'];
     r->initials[initial / 8] |= (uint8_t)(1u << initial % 8);
+    if (initial == '*') memset(r->initials, 0xff, sizeof r->initials);
     return true;
 }
 
-bool tag_rules_change(struct tag_rules *r, struct bytes rule, bool adds)
+bool tag_rules_put(struct tag_rules *r, struct tag_rule rule)
 {
-    if (!is_rule(rule)) return false;
-    if (adds) return tag_rules_has(r, rule) || append(r, rule);
-    struct tag_rules kept = {0};
+    if (!is_rule(rule.text) || rule.reach > SLOT_COUNT) return false;
+    if (!tag_rules_has(r, rule.text)) return append(r, rule);
+    struct tag_rules next = {0};
     for (struct bytes rest = tag_rules_text(r); rest.len > 0;) {
-        struct bytes other = tag_rules_next(&rest);
-        if (!bytes_equal(other, rule)) (void)append(&kept, other);
+        struct tag_rule other = tag_rules_take(&rest);
+        if (!append(&next, bytes_equal(other.text, rule.text) ? rule : other)) return false;
     }
-    *r = kept;
+    *r = next;
     return true;
+}
+
+bool tag_rules_change(struct tag_rules *r, struct bytes text, bool adds)
+{
+    return tag_rules_put(r, (struct tag_rule){text, adds ? SLOT_COUNT : 0, true});
 }
 
 bool tag_rules_parse(struct bytes text, struct tag_rules *out)
@@ -116,48 +149,94 @@ bool tag_rules_parse(struct bytes text, struct tag_rules *out)
     out->len = 0;
     memset(out->initials, 0, sizeof out->initials);
     while (text.len > 0) {
-        struct bytes rule = tag_rules_next(&text);
-        if (rule.len > 0 && !tag_rules_change(out, rule, true)) return false;
+        struct tag_rule rule = tag_rules_take(&text);
+        if ((rule.text.len > 0 || !rule.is_legacy) && !tag_rules_put(out, rule)) return false;
     }
     return true;
 }
 
-/* A rule such as {name}: matches name:, and makes only the name the hash tag. */
-static size_t match_braces(struct bytes rule, struct bytes key)
+bool tag_rules_approach(struct tag_rules *r, const struct tag_rules *goal, uint32_t stride)
 {
-    struct bytes tag = {0};
-    if (rule.data[1] != key.data[0]) return 0;
-    int last = rule_split(rule, &tag);
-    bool matches = key.len > tag.len && key.data[tag.len] == last &&
-                   bytes_equal(tag, bytes_view(key.data, tag.len));
-    return matches ? tag.len : 0;
+    const struct tag_rules from = *r;
+    bool fits = true;
+    for (uint32_t adds = 0; adds < 2; adds++)
+        for (struct bytes rest = tag_rules_text(adds ? goal : &from); rest.len > 0;) {
+            struct tag_rule to = tag_rules_find(goal, tag_rules_next(&rest));
+            uint32_t now = tag_rules_find(&from, to.text).reach;
+            if (now + stride < to.reach)
+                to = (struct tag_rule){to.text, now + stride, false};
+            else if (now > to.reach + stride)
+                to = (struct tag_rule){to.text, now - stride, false};
+            fits &= tag_rules_put(r, to);
+        }
+    return fits;
 }
 
-/* Returns the length of the hash tag that the rule gives to the key, or 0. */
-static size_t match(struct bytes rule, struct bytes key)
+/* A rule such as {name}: matches name:, and makes only the name the hash tag. */
+static bool match_braces(struct tag_match *m, struct bytes name)
 {
+    if (m->rule.text.data[1] != name.data[0]) return false;
+    int last = rule_split(m->rule.text, &m->tag);
+    return name.len > m->tag.len && name.data[m->tag.len] == last && bytes_has_prefix(name, m->tag);
+}
+
+/* Returns the end of what a star matches from `at` on, or NULL. The rule goes on at `i`. */
+static const uint8_t *end_of_star(struct tag_rule rule, size_t i, struct bytes name, size_t at)
+{
+    const uint8_t *last = name.data + name.len,
+                  *end = memchr(name.data + at, i < rule.text.len ? rule.text.data[i] : ':',
+                                name.len - at);
+    if (i == rule.text.len) return end == NULL ? last : NULL;
+    return end == NULL && !rule.is_legacy && i + 1 == rule.text.len ? last : end;
+}
+
+static bool match(struct tag_match *m, struct bytes name)
+{
+    const struct bytes rule = m->rule.text;
     size_t at = 0;
-    if (rule.data[0] == '{') return match_braces(rule, key);
+    if (rule.data[0] == '{' && rule.data[1] != '*') return match_braces(m, name);
     for (size_t i = 0; i < rule.len; i++, at++) {
-        if (at == key.len) return 0;
-        if (rule.data[i] != '*') {
-            if (rule.data[i] != key.data[at]) return 0;
+        if (at >= name.len) return false;
+        bool captures = rule.data[i] == '{';
+        if (!captures && rule.data[i] != '*') {
+            if (rule.data[i] != name.data[at]) return false;
             continue;
         }
-        const uint8_t *end = memchr(key.data + at, rule.data[++i], key.len - at);
-        if (end == NULL) return 0;
-        at = (size_t)(end - key.data);
+        const uint8_t *end = end_of_star(m->rule, i += captures ? 3 : 1, name, at);
+        if (end == NULL || (captures && end == name.data + at)) return false;
+        if (captures) m->tag = bytes_view(name.data + at, (size_t)(end - name.data) - at);
+        at = (size_t)(end - name.data);
     }
-    return at;
+    if (m->tag.len > 0) return true;
+    m->tag = bytes_view(name.data, at < name.len ? at : name.len);
+    m->last = at > name.len ? rule.data[rule.len - 1] : 0;
+    return true;
 }
 
-size_t tag_rules_match(const struct tag_rules *r, struct bytes key)
+/* Moon chooses the slots of its reserved keys and of tagged workspaces by their hash tags. */
+static bool is_exempt(struct bytes key, struct bytes name)
 {
-    size_t len = 0;
-    if (key.len == 0 || !(r->initials[key.data[0] / 8] >> key.data[0] % 8 & 1)) return 0;
-    for (struct bytes rest = tag_rules_text(r); rest.len > 0 && len == 0;)
-        len = match(tag_rules_next(&rest), key);
-    return len > 0 && !slot_has_tag(key) ? len : 0;
+    return bytes_begins(key, RESERVED_PREFIX) || bytes_begins(name, RESERVED_PREFIX) ||
+           scope_is_tagged(scope_of(key));
+}
+
+struct bytes slot_hashed_part(struct bytes key)
+{
+    return unlikely(may_have_tag(key)) ? hashed_part(key) : key;
+}
+
+struct tag_match tag_rules_match(const struct tag_rules *r, struct bytes key)
+{
+    struct bytes name = slot_hashed_part(key);
+    bool may_match = name.len > 0 && (r->initials[name.data[0] / 8] >> name.data[0] % 8 & 1);
+    for (struct bytes rest = tag_rules_text(r); may_match && rest.len > 0;) {
+        struct tag_match m = {.rule = tag_rules_take(&rest)};
+        if (!match(&m, name) || (m.rule.reach < SLOT_COUNT && slot_of_name(key) >= m.rule.reach))
+            continue;
+        if (m.rule.is_legacy ? name.len < key.len : is_exempt(key, name)) break;
+        return m;
+    }
+    return (struct tag_match){.tag = name};
 }
 
 const struct tag_rules *slot_rules(void)
@@ -199,7 +278,7 @@ void slot_use_own_rules(struct tag_rules *own)
 
 bool slot_is_ruled(struct bytes key)
 {
-    return tag_rules_match(slot_rules(), key) > 0;
+    return tag_rules_match(slot_rules(), key).rule.reach > 0;
 }
 
 /* ---- Slots. */
@@ -210,10 +289,18 @@ static inline uint16_t plain_slot(struct bytes key)
     return crc16(key.data, key.len) & (SLOT_COUNT - 1);
 }
 
+uint16_t slot_of_name(struct bytes name)
+{
+    return plain_slot(name);
+}
+
 __attribute__((noinline)) uint16_t slot_by_rules(const struct tag_rules *r, struct bytes key)
 {
-    size_t len = tag_rules_match(r, key);
-    return len > 0 ? crc16(key.data, len) & (SLOT_COUNT - 1) : plain_slot(key);
+    struct tag_match m = tag_rules_match(r, key);
+    uint16_t crc = crc16(m.tag.data, m.tag.len);
+    if (m.last != 0)
+        crc = (uint16_t)(crc << 8) ^ crc16(&(uint8_t){(uint8_t)(crc >> 8 ^ m.last)}, 1);
+    return crc & (SLOT_COUNT - 1);
 }
 
 __attribute__((noinline)) static uint16_t slot_by_current_rules(struct bytes key)

@@ -10,8 +10,12 @@
 /* Slots are assigned to shards in blocks of this many. A block stays on one shard, while a migrated
  * range of slots spreads over several. */
 #define SLOT_BLOCK 32u
+#define RESERVED_PREFIX "\xff moon part " /* See shard/db/reserved.h. */
 
 uint16_t slot_of_key(struct bytes key); /* Applies the current tag rules. */
+/* Ignores them, as for a shard channel or a cursor, which clients must route by themselves. */
+uint16_t slot_of_name(struct bytes name);
+struct bytes slot_hashed_part(struct bytes key); /* Returns the hash tag, or else the whole key. */
 /* True if all keys that begin with `prefix` have its slot. */
 bool slot_has_tag(struct bytes prefix);
 /* Finds the slot of all keys that match a glob pattern. Returns false if they can have several. */
@@ -24,15 +28,26 @@ static inline uint32_t slot_shard(uint16_t slot, uint32_t shards)
     return likely((shards & (shards - 1)) == 0) ? block & (shards - 1) : block % shards;
 }
 
-/* ---- Tag rules. If a key has no hash tag, a rule such as `bull:*:` makes the matching prefix of
- * the key its hash tag. A star matches up to the first occurrence of the character after it. The
- * first matching rule applies. */
+/* ---- Tag rules. A rule is matched against a key's hash tag, or against the whole key if that has
+ * none. With `bull:*:` only the matching prefix is then hashed, and with `chat:{*}:log` only what
+ * the star matches. A star ends before the character that follows it in the rule. If that is the
+ * rule's last, the name may end instead. A final {*} matches a rest without a colon. The first
+ * matching rule applies. */
+
+struct tag_rule {
+    struct bytes text;
+    /* The rule applies to the keys whose slot without rules is below this. So a large change can
+     * take steps. It is SLOT_COUNT for a whole rule, and 0 for none. */
+    uint32_t reach;
+    /* Release 0.3 has stored the rule. It skips keys with a hash tag, and its stars need their end. */
+    bool is_legacy;
+};
 
 #define TAG_RULES_BYTES_MAX 8000u
 struct tag_rules { /* A zeroed struct has no rules. */
     uint16_t len;
     uint8_t initials[32];           /* A bit for the first byte of each rule. */
-    char text[TAG_RULES_BYTES_MAX]; /* The rules, separated by spaces. */
+    char text[TAG_RULES_BYTES_MAX]; /* The rules as they are stored, separated by spaces. */
 };
 static inline struct bytes tag_rules_text(const struct tag_rules *r)
 {
@@ -43,15 +58,30 @@ static inline bool tag_rules_equal(const struct tag_rules *a, const struct tag_r
     return bytes_equal(tag_rules_text(a), tag_rules_text(b));
 }
 /* Returns the first of the space-separated rules in *text, and advances *text past it. */
-struct bytes tag_rules_next(struct bytes *text);
-bool tag_rules_has(const struct tag_rules *r, struct bytes rule);
-/* Adds or removes a rule. Adding a present rule or removing an absent one succeeds. Returns false
- * if the rule is malformed or does not fit. */
-bool tag_rules_change(struct tag_rules *r, struct bytes rule, bool adds);
+struct tag_rule tag_rules_take(struct bytes *text);
+static inline struct bytes tag_rules_next(struct bytes *text)
+{
+    return tag_rules_take(text).text;
+}
+struct tag_rule tag_rules_find(const struct tag_rules *r, struct bytes text);
+static inline bool tag_rules_has(const struct tag_rules *r, struct bytes text)
+{
+    return tag_rules_find(r, text).reach > 0;
+}
+/* Adds, replaces or removes a rule. Returns false if it is malformed or does not fit. */
+bool tag_rules_put(struct tag_rules *r, struct tag_rule rule);
+/* The same for a mere list of rules, which release 0.3 must be able to read. */
+bool tag_rules_change(struct tag_rules *r, struct bytes text, bool adds);
 bool tag_rules_parse(struct bytes text, struct tag_rules *out);
+/* Brings each rule's reach nearer to the goal by `stride`. Returns false if the text does not fit. */
+bool tag_rules_approach(struct tag_rules *r, const struct tag_rules *goal, uint32_t stride);
 
-/* Returns the length of the hash tag that the rules give to a key without a {tag}, or 0. */
-size_t tag_rules_match(const struct tag_rules *r, struct bytes key);
+struct tag_match {
+    struct tag_rule rule; /* It is zeroed if no rule decides the key's slot. */
+    struct bytes tag;     /* What is hashed, followed by `last` unless that is 0. */
+    uint8_t last;
+};
+struct tag_match tag_rules_match(const struct tag_rules *r, struct bytes key);
 uint16_t slot_by_rules(const struct tag_rules *r, struct bytes key);
 const struct tag_rules *slot_rules(void); /* Returns the current rules, never NULL. */
 /* Replaces the current tag rules, while no stored key would change its slot. */

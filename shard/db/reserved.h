@@ -7,9 +7,9 @@
 #include "shard/base/attr.h"
 #include "shard/base/bytes.h"
 #include "shard/base/limits.h"
+#include "shard/base/slot.h"
 
 #define RESERVED_DB (DATABASES_MAX - 1)
-#define RESERVED_PREFIX "\xff moon part "
 
 /* The name is tested too, because with `databases 256` clients use that database. */
 static inline bool key_is_reserved(uint8_t db, struct bytes name)

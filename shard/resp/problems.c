@@ -99,12 +99,10 @@ static void find_in_memory(struct bytes info, struct buf *list)
             room / (1 << 20));
     struct bytes rule = fields_text(info, "tag_rule_crowded");
     if (rule.len > 0 && fields_number(info, "cluster_size") > 1)
-        problems_add(
-            list, "tag-rule", share > 0.8 ? SEVERITY_WARNING : SEVERITY_NOTICE,
-            "a tag rule keeps keys in one slot that take over half of its memory: raise maxmemory "
-            "on all nodes. "
-            "With that room, `moonctl cluster tag-rules remove --force -- %.*s` spreads them",
-            SIZE_OF(rule));
+        problems_add(list, "tag-rule", share > 0.8 ? SEVERITY_WARNING : SEVERITY_NOTICE,
+                     "a tag rule keeps keys in one slot that take over half of its memory: "
+                     "`moonctl cluster tag-rules remove --force -- %.*s` spreads them",
+                     SIZE_OF(rule));
 }
 
 static void find_in_disk(struct bytes info, struct buf *list)

@@ -15,16 +15,21 @@
 #include "node/requests/dispatch/dispatch.h"
 #include "shard/base/crc.h"
 #include "shard/base/log.h"
+#include "shard/base/minmax.h"
 
 #define POLL_MS 20u
 #define TRIES_MAX 10u
+/* A step of a change moves about this much, and holds the keys' clients for a fraction of a second. */
+#define STEP_KEYS 20000u
+#define STEP_BYTES (16u << 20)
+#define STEPS_MAX 512u
 #define HINDERED_MS_MAX 10000u
 #define STILL_WAITS                                                                                \
     "TRYAGAIN The change waits for a primary that is down, or for moving slots, and then goes "    \
     "on. CLUSTER TAGRULES LIST shows its phase"
 
 /* The words of the definition, after its empty name. Version 0.2.0 has those before CHANGE. */
-enum { ACTIVE = 1, WANTED, AWAITED, OBSTACLE, CHANGE, TICKS, LIFTED, NEWS, TRIED, WORDS };
+enum { ACTIVE = 1, WANTED, AWAITED, OBSTACLE, CHANGE, TICKS, LIFTED, NEWS, TRIED, GOAL, WORDS };
 
 static const struct def_key version_key = {sizeof SLOTMAP_RULES_ITEM - 1, SLOTMAP_RULES_ITEM};
 static char initial_text[TAG_RULES_BYTES_MAX + 1];
@@ -42,7 +47,7 @@ void tags__read(const struct defs *list, struct tags *s)
     s->is_defined = d != NULL && list->level >= LEVEL_0_2;
     if (!s->is_defined) {
         /* The rules may have come with the data, such as a restored directory. */
-        s->active = s->wanted = *slot_rules();
+        s->active = s->wanted = s->goal = *slot_rules();
         return;
     }
     (void)tag_rules_parse(def_word(d, ACTIVE), &s->active);
@@ -54,6 +59,7 @@ void tags__read(const struct defs *list, struct tags *s)
         memcpy(&s->change, d->words[CHANGE].data, len < sizeof s->change ? len : sizeof s->change);
         s->awaited = def_word(d, AWAITED);
     }
+    (void)tag_rules_parse(def_word(d, s->change.stride > 0 ? GOAL : WANTED), &s->goal);
     s->obstacle = def_word(d, OBSTACLE);
     s->ticks = def_word(d, TICKS);
     s->news = def_word(d, NEWS);
@@ -141,7 +147,9 @@ static void put(struct plan *p, struct edit *e)
                                        s->ticks,
                                        tag_rules_text(&s->lifted),
                                        e->news.len > 0 ? buf_bytes(&e->news) : s->news,
-                                       tag_rules_text(&s->tried)};
+                                       tag_rules_text(&s->tried),
+                                       s->change.stride > 0 ? tag_rules_text(&s->goal)
+                                                            : BYTES_LIT("")};
     plan__put(p, DEF_TAGS, words, WORDS);
     buf_free(&e->awaited);
     buf_free(&e->ticks);
@@ -158,6 +166,7 @@ static void enter(struct edit *e, enum placement_phase phase)
         if (m->groups[i].slots_count > 0)
             buf_add(&e->awaited, &m->groups[i].id, sizeof(struct topo_id));
     e->s.awaited = buf_bytes(&e->awaited);
+    if (phase == PLACEMENT_IDLE) e->s.change.stride = 0;
     if (phase != PLACEMENT_MOVE) e->s.ticks = BYTES_LIT("");
 }
 
@@ -174,7 +183,8 @@ static void begin_attempt(struct edit *e)
 
 static void begin_change(struct edit *e, const struct tag_rules *wanted, const struct tags_order *o)
 {
-    e->s.wanted = *wanted;
+    e->s.wanted = e->s.goal = *wanted;
+    e->s.change.moved = 0;
     e->s.obstacle = BYTES_LIT("");
     e->s.change.keys_max = o != NULL ? o->keys_max : UINT64_MAX;
     e->s.change.bytes_max = o != NULL ? o->bytes_max : UINT64_MAX;
@@ -184,28 +194,57 @@ static void begin_change(struct edit *e, const struct tag_rules *wanted, const s
     begin_attempt(e);
 }
 
-/* Begins the news with the rules that are added or lifted. Returns the word for that. */
+/* Adds the rules that reach further in `more` to the news. Returns false if there is none. */
+static bool name_rules(struct edit *e, const struct tag_rules *more, const struct tag_rules *less)
+{
+    size_t len = e->news.len;
+    for (struct bytes rest = tag_rules_text(more); rest.len > 0;) {
+        struct tag_rule rule = tag_rules_take(&rest);
+        if (rule.reach > tag_rules_find(less, rule.text).reach)
+            buf_addf(&e->news, " %.*s", (int)rule.text.len, (const char *)rule.text.data);
+    }
+    return e->news.len > len;
+}
+
+/* Begins the news with the rules that are added, or else lifted. Returns the word for that. */
 static const char *name_change(struct edit *e)
 {
-    bool adds = e->s.wanted.len > e->s.active.len;
     buf_addf(&e->news, "the tag rule");
-    for (struct bytes rest = tag_rules_text(adds ? &e->s.wanted : &e->s.active); rest.len > 0;) {
-        struct bytes rule = tag_rules_next(&rest);
-        if (!tag_rules_has(adds ? &e->s.active : &e->s.wanted, rule))
-            buf_addf(&e->news, " %.*s", (int)rule.len, (const char *)rule.data);
-    }
-    return adds ? "added" : "lifted";
+    if (name_rules(e, &e->s.goal, &e->s.active)) return "added";
+    (void)name_rules(e, &e->s.active, &e->s.goal);
+    return "lifted";
 }
 
 /* The error is in e->obstacle. */
 static void call_off(struct edit *e)
 {
+    if (e->s.change.moved > 0)
+        buf_addf(&e->obstacle,
+                 ". The rule now applies to some of its keys: add or remove it again");
     const uint8_t *text = memchr(e->obstacle.data, ' ', e->obstacle.len);
     const char *verb = name_change(e);
     buf_addf(&e->news, " is not %s:%.*s", verb, (int)(e->obstacle.data + e->obstacle.len - text),
              (const char *)text);
     e->s.wanted = e->s.active;
     enter(e, PLACEMENT_IDLE);
+}
+
+/* Returns true if the keys that the nodes have found are too many for one step. */
+static bool divide(struct tags_change *c)
+{
+    uint64_t steps = 1 + max_u64(c->keys / STEP_KEYS, c->bytes / STEP_BYTES);
+    if (steps == 1 || c->stride > 0 || catalog__wanted->level < LEVEL_0_4) return false;
+    c->stride = (uint32_t)(SLOT_COUNT / min_u64(steps, STEPS_MAX) + 1);
+    c->keys_max = c->bytes_max = UINT64_MAX;
+    return true;
+}
+
+static void begin_step(struct edit *e)
+{
+    e->s.wanted = e->s.active;
+    if (!tag_rules_approach(&e->s.wanted, &e->s.goal, e->s.change.stride)) e->s.wanted = e->s.goal;
+    e->s.change.tries = 0;
+    begin_attempt(e);
 }
 
 static void end_phase(struct plan *p, struct edit *e)
@@ -215,14 +254,21 @@ static void end_phase(struct plan *p, struct edit *e)
         call_off(e);
     } else if (c->phase == PLACEMENT_NOTE && (c->keys > c->keys_max || c->bytes > c->bytes_max)) {
         buf_addf(&e->obstacle,
-                 "ERR %" PRIu64 " keys of %.1f MB would move, and their clients would wait "
-                 "meanwhile. To allow that, give FORCE (moonctl: --force)",
+                 "ERR %" PRIu64 " keys of %.1f MB would move. To allow that, give FORCE (moonctl: "
+                 "--force)",
                  c->keys, (double)c->bytes / 1e6);
         call_off(e);
+    } else if (c->phase == PLACEMENT_NOTE && divide(c)) {
+        begin_step(e);
+    } else if (c->phase == PLACEMENT_MOVE && !tag_rules_equal(&e->s.wanted, &e->s.goal)) {
+        c->moved += c->keys;
+        e->s.active = e->s.wanted;
+        begin_step(e);
     } else if (c->phase == PLACEMENT_MOVE) {
         const char *verb = name_change(e);
-        buf_addf(&e->news, " is %s, and %" PRIu64 " keys have moved", verb, c->keys);
+        buf_addf(&e->news, " is %s, and %" PRIu64 " keys have moved", verb, c->moved + c->keys);
         e->s.active = e->s.wanted;
+        c->moved = 0;
         enter(e, PLACEMENT_IDLE);
     } else {
         enter(e, c->phase + 1);
@@ -301,10 +347,27 @@ static bool take_step(struct plan *p, struct edit *e)
     return true;
 }
 
-static bool define_first(struct edit *e)
+/* Members of 0.3 know only legacy rules. */
+static bool fits_level(struct bytes rule, uint32_t level)
+{
+    return level >= LEVEL_0_4 || memmem(rule.data, rule.len, "{*}", 3) == NULL;
+}
+
+static bool parse_initial(struct tag_rules *out, uint32_t level)
+{
+    *out = (struct tag_rules){0};
+    for (struct bytes rest = bytes_of(initial_text); rest.len > 0;) {
+        struct tag_rule rule = {tag_rules_next(&rest), SLOT_COUNT, level < LEVEL_0_4};
+        if (rule.text.len > 0 && !(fits_level(rule.text, level) && tag_rules_put(out, rule)))
+            return false;
+    }
+    return true;
+}
+
+static bool define_first(struct edit *e, uint32_t level)
 {
     struct tag_rules initial;
-    (void)tag_rules_parse(bytes_of(initial_text), &initial);
+    if (!parse_initial(&initial, level)) return false;
     if (initial.len > 0 && !tag_rules_equal(&initial, &e->s.active))
         begin_change(e, &initial, NULL);
     return e->s.wanted.len > 0;
@@ -315,7 +378,7 @@ static void plan_step(struct plan *p)
     struct edit *e = edit_of(p);
     bool changes = false;
     if (!e->s.is_defined) {
-        changes = p->base->level >= LEVEL_0_3 && define_first(e);
+        changes = p->base->level >= LEVEL_0_3 && define_first(e, p->base->level);
     } else if (e->s.change.phase != PLACEMENT_IDLE) {
         changes = take_step(p, e);
     } else if ((changes = !tag_rules_equal(&e->s.active, &e->s.wanted))) {
@@ -340,12 +403,16 @@ static void plan_counts(struct plan *p)
 
 static bool is_carried_out(const struct tag_rules *rules)
 {
-    return tag_rules_has(rules, tag_rules_text(&order->rule)) == order->adds;
+    return tag_rules_find(rules, rule_bytes(&order->rule)).reach == (order->adds ? SLOT_COUNT : 0);
 }
 
-static const char *refusal_of_order(const struct tags *s, struct tag_rules *next)
+static const char *refusal_of_order(const struct tags *s, struct tag_rules *next, uint32_t level)
 {
-    if (!tag_rules_change(next, tag_rules_text(&order->rule), order->adds)) return BAD_RULE;
+    const struct tag_rule rule = {rule_bytes(&order->rule), order->adds ? SLOT_COUNT : 0,
+                                  order->is_legacy || level < LEVEL_0_4};
+    if (!tag_rules_put(next, rule)) return BAD_RULE;
+    if (!fits_level(rule.text, level))
+        return "ERR A rule with {*} needs release 0.4 on all nodes. Finish the upgrade first";
     if (s->change.phase == PLACEMENT_IDLE) return hindrance_of(worker_self()->map);
     return order->watch_ms > 0 || s->change.phase == PLACEMENT_MOVE || !is_carried_out(&s->active)
                ? "TRYAGAIN Another change of the tag rules is in progress"
@@ -355,10 +422,10 @@ static const char *refusal_of_order(const struct tags *s, struct tag_rules *next
 static void plan_order(struct plan *p)
 {
     struct edit *e = edit_of(p);
-    struct tag_rules next = e->s.wanted;
-    if (order == NULL || is_carried_out(&e->s.wanted)) return;
-    struct bytes rule = tag_rules_text(&order->rule);
-    const char *error = refusal_of_order(&e->s, &next);
+    struct tag_rules next = e->s.goal;
+    if (order == NULL || is_carried_out(&e->s.goal)) return;
+    struct bytes rule = rule_bytes(&order->rule);
+    const char *error = refusal_of_order(&e->s, &next, p->base->level);
     if (error == NULL && order->watch_ms > 0 &&
         (!tags__agent_may_try(&e->s, rule) || !tag_rules_change(&e->s.tried, rule, true)))
         error = "ERR The agent leaves this rule alone";
@@ -431,7 +498,7 @@ static bool has_waited_enough(const struct tags *s)
 /* `is_served` says that this node serves all keys by the active rules. */
 static void follow_order(const struct tags *s, bool is_served)
 {
-    if (is_carried_out(&s->wanted) && !is_carried_out(&s->active)) {
+    if (is_carried_out(&s->goal) && !is_carried_out(&s->active)) {
         if (has_waited_enough(s)) finish_order(BYTES_LIT(STILL_WAITS));
         return;
     }
@@ -466,6 +533,7 @@ static uint32_t move_keys(struct worker *w, const struct tags *s)
                                       .wanted = &s->wanted,
                                       .ticks = s->ticks,
                                       .watch_ms = s->change.watch_ms,
+                                      .is_unasked = s->change.is_unasked != 0,
                                       .is_awaited = awaits_me(s),
                                       .has_told = told_attempt == s->change.attempt};
     /* Searches and scans notice by the slot map that keys have moved. */
@@ -533,7 +601,7 @@ bool tags__init(void)
 {
     cluster_take_tag_rules = take_rules_at_start;
     placement_wake = catalog__wake;
-    if (tag_rules_parse(bytes_of(initial_text), &(struct tag_rules){0})) return true;
+    if (parse_initial(&(struct tag_rules){0}, TOPOLOGY_LEVEL)) return true;
     log_warning("start", "cluster-initial-tag-rules: %s{error}", &BAD_RULE[sizeof "ERR"]);
     return false;
 }

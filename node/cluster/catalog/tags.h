@@ -4,17 +4,18 @@
 
 #include "node/cluster/catalog/catalog_priv.h"
 #include "node/cluster/placement/placement.h"
+#include "shard/base/kinship.h"
 
 #define BAD_RULE                                                                                   \
     "ERR A tag rule is a prefix such as bull:*: of up to 64 characters. It has no blank, and * "   \
-    "stands between other characters. Braces only go around all but its last character, as in "    \
-    "{jobs}: . A cluster has up to 8,000 characters of rules"
+    "stands between other characters. Braces go around one star, as in chat:{*}:log, or around "   \
+    "all but the last character, as in {jobs}: . A cluster has up to 8,000 characters of rules"
 
 struct tags {
     bool is_defined;
-    struct tag_rules active, wanted;
-    struct tag_rules lifted, tried; /* By an operator, and by the agent. */
-    struct tags_change {            /* This struct is also the format in the Raft log. */
+    struct tag_rules active, wanted, goal; /* `wanted` is the next step towards the goal. */
+    struct tag_rules lifted, tried;        /* By an operator, and by the agent. */
+    struct tags_change {                   /* This struct is also the format in the Raft log. */
         uint64_t attempt, committed;
         uint64_t layout, map_version; /* The primaries and slots with which the attempt began. */
         uint64_t keys, bytes;         /* What moves, as far as the groups have reported it. */
@@ -24,6 +25,9 @@ struct tags {
         /* The rest is 0 unless the agent has ordered the change (struct tags_order). */
         uint32_t watch_ms, crossings;
         uint64_t uses, direct_uses, reads; /* The sums of the groups' reports. */
+        uint32_t stride;     /* If the change takes steps, how far each goes (struct tag_rule). */
+        uint32_t is_unasked; /* The agent has begun the change. */
+        uint64_t moved;      /* The keys that the earlier steps have moved. */
     } change;
     struct bytes awaited;  /* The ids of the groups that have yet to finish the phase. */
     struct bytes ticks;    /* Each is a struct placement_tick. */
@@ -38,8 +42,8 @@ const struct slotmap_group *tags__next_awaited(struct bytes *ids);
 
 /* A request to add or lift one rule. */
 struct tags_order {
-    struct tag_rules rule;
-    bool adds;
+    struct rule_text rule;
+    bool adds, is_legacy;
     uint64_t keys_max, bytes_max;
     /* Only the agent gives these three. The nodes count the other requests for the keys for
      * watch_ms. `crossings` is the number of requests across nodes per second. */

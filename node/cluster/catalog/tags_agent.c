@@ -49,7 +49,7 @@ static bool is_on(const struct defs *list)
 static bool covers(const struct tag_rules *rules, struct bytes family)
 {
     struct rule_text prefix = rule_prefix(family);
-    return tag_rules_match(rules, rule_bytes(&prefix)) > 0;
+    return tag_rules_match(rules, rule_bytes(&prefix)).rule.reach > 0;
 }
 
 static bool overlaps(const struct tag_rules *rules, struct bytes family)
@@ -94,7 +94,7 @@ static const struct family *choose(const struct tags *s, const struct family *al
 static void order_done(struct tags_order *o)
 {
     is_ordering = false;
-    families_start_over(tag_rules_text(&o->rule));
+    families_start_over(rule_bytes(&o->rule));
     catalog__wake();
 }
 
@@ -113,7 +113,8 @@ static void place(const struct family *f)
                    "%" PRIu32 " requests a second for these keys cross nodes, and take %" PRIu64
                    " microseconds each",
                    order.crossings, f->spent_us / f->requests);
-    is_ordering = tag_rules_change(&order.rule, family_name(f), true) && tags__take_order(&order);
+    order.rule = f->name;
+    is_ordering = tags__take_order(&order);
 }
 
 void tags__run_agent(const struct tags *s)

@@ -43,9 +43,9 @@ static void list(struct reply *r)
     struct defs *all = log__newest();
     struct tags *s = mem_alloc(MEM_CLUSTER, sizeof *s);
     tags__read(all, s);
-    reply_map(r, 11);
+    reply_map(r, 13);
     reply_rules(r, "rules", &s->active);
-    reply_rules(r, "wanted", &s->wanted);
+    reply_rules(r, "wanted", &s->goal);
     reply_awaited(r, s->awaited);
     tags__reply_families(r, all, s);
     reply_bulk_text(r, "phase");
@@ -55,6 +55,8 @@ static void list(struct reply *r)
     reply_bulk_text(r, "stage-here");
     reply_bulk_text(r, stages[rules_state.stage]);
     reply_pair_u64(r, "done-here", placement_progress(s->change.phase));
+    reply_pair_u64(r, "moved", s->change.moved);
+    reply_pair(r, "stored", tag_rules_text(&s->active));
     mem_free(MEM_CLUSTER, s, sizeof *s);
     defs_release(all);
 }
@@ -85,10 +87,18 @@ static void reply_outcome(struct call *c, void *arg, const struct bytes *parts, 
     mem_free(MEM_CLUSTER, o, sizeof *o);
 }
 
+static struct client_order *order_of(struct client_order *o, struct bytes rule)
+{
+    o->order.rule = rule_text_of(rule);
+    return memcpy(mem_alloc(MEM_CLUSTER, sizeof *o), o, sizeof *o);
+}
+
 void tags__run(struct call *c)
 {
     bool forces = c->argc == 5 && bytes_is(c->argv[4], "force");
+    bool is_legacy = c->argc == 5 && bytes_is(c->argv[4], "legacy");
     struct client_order o = {.order = {.adds = bytes_is(c->argv[2], "add"),
+                                       .is_legacy = is_legacy,
                                        .keys_max = forces ? UINT64_MAX : KEYS_MAX,
                                        .bytes_max = forces ? UINT64_MAX : BYTES_MAX,
                                        .done = answer}};
@@ -97,12 +107,11 @@ void tags__run(struct call *c)
         list(c->reply);
     else if (c->argc == 5 && bytes_is(c->argv[2], "parcels"))
         placement_run_parcels(c);
-    else if (c->argc != 4u + forces || !(o.order.adds || bytes_is(c->argv[2], "del")))
+    else if (c->argc != 4u + forces + is_legacy || !(o.order.adds || bytes_is(c->argv[2], "del")))
         reply_error(c->reply,
-                    "ERR Try CLUSTER TAGRULES ADD rule [FORCE], DEL rule [FORCE] or LIST");
-    else if (!tag_rules_change(&o.order.rule, c->argv[3], true))
+                    "ERR Try CLUSTER TAGRULES ADD rule [FORCE | LEGACY], DEL rule [FORCE] or LIST");
+    else if (!tag_rules_change(&(struct tag_rules){0}, c->argv[3], true))
         reply_error(c->reply, BAD_RULE);
     else
-        worker_ask(c, 0, arrives, reply_outcome,
-                   memcpy(mem_alloc(MEM_CLUSTER, sizeof o), &o, sizeof o));
+        worker_ask(c, 0, arrives, reply_outcome, order_of(&o, c->argv[3]));
 }

@@ -209,7 +209,7 @@ static enum route route(struct worker *w, const struct request *rq, uint16_t *sl
     struct route_rules rules = cluster_rules();
     bool writes = (spec->flags & CMD_WRITE) != 0;
     if (spec->keys.first > 0 && spec->keys.last == spec->keys.first &&
-        !(spec->flags & CMD_MOVABLE_KEYS)) {
+        !(spec->flags & CMD_MOVABLE_KEYS) && !(spec->key_flags & KEY_NOT_KEY)) {
         *slot_out = rq->key.slot;
         return route_slots(w->map, w->map_me, &rules, slot_out, 1, writes);
     }
@@ -221,7 +221,7 @@ static enum route route(struct worker *w, const struct request *rq, uint16_t *sl
     uint32_t turn =
         spec->keys.first == 1 && spec->key_specs_count == 2 && spec->key_specs[1].keynum;
     for (uint32_t i = 0; i < n; i++)
-        slots[i] = slot_of_key(rq->argv[at[(i + turn) % n]]);
+        slots[i] = cluster_slot_of(spec, rq->argv[at[(i + turn) % n]]);
     /* A request without keys may run on any node. */
     enum route r = n == 0 ? ROUTE_HERE : route_slots(w->map, w->map_me, &rules, slots, n, writes);
     if (n > 0) *slot_out = slots[0];
@@ -233,7 +233,7 @@ static enum route route(struct worker *w, const struct request *rq, uint16_t *sl
  * a whole, so a slot that is being imported counts as local. */
 static enum route route_inside(struct worker *w, const struct request *rq, uint16_t *slot_out)
 {
-    enum route r = route(w, rq, slot_out);
+    enum route r = cluster_is_ruled_channel(rq) ? ROUTE_HERE : route(w, rq, slot_out);
     return r == ROUTE_MOVED && migration_is_importing(w, *slot_out) ? ROUTE_HERE : r;
 }
 

@@ -101,6 +101,18 @@ uint64_t cluster_slot_keys(const struct shard *s, uint16_t slot);
  * marked as moving. */
 bool cluster_has_other_groups(const struct worker *w);
 /* Returns true if the slot map shows this node as a primary, or as in no group. */
+/* Returns the slot of an argument by which the command is routed. Tag rules apply only to keys. */
+static inline uint16_t cluster_slot_of(const struct cmd_spec *spec, struct bytes name)
+{
+    return unlikely(spec->key_flags & KEY_NOT_KEY) ? slot_of_name(name) : slot_of_key(name);
+}
+/* True for a shard channel that is named like a key with a tag rule. A script or transaction may
+ * publish to it from the node of that key. */
+static inline bool cluster_is_ruled_channel(const struct request *rq)
+{
+    return unlikely(rq->spec->flags & CMD_PUBSUB) && rq->spec->keys.first > 0 &&
+           slot_is_ruled(rq->argv[1]);
+}
 bool cluster_is_primary(const struct worker *w);
 /* Returns true if a request may use keys in several slots of one group. */
 bool cluster_crosses_slots(void);

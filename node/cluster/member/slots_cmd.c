@@ -57,11 +57,10 @@ static char tags[SLOT_COUNT][TAG_LEN];
 static void find_tags(void)
 {
     static const char letters[] = "0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
-    static struct tag_rules no_rules;
     const uint32_t n = sizeof letters - 1;
     for (uint32_t i = 0, left = SLOT_COUNT; left > 0 && i < n * n * n; i++) {
         const char tag[TAG_LEN] = {letters[i / n / n], letters[i / n % n], letters[i % n]};
-        char *to = tags[slot_by_rules(&no_rules, bytes_view(tag, TAG_LEN))];
+        char *to = tags[slot_of_name(bytes_view(tag, TAG_LEN))];
         if (to[0] != 0) continue;
         memcpy(to, tag, TAG_LEN);
         left--;
@@ -297,10 +296,10 @@ static void run_clusterscan(struct call *c)
         reply_array(c->reply, 2);
         reply_cursor(c->reply, 0, o.slot, rules_mark(c));
         reply_array(c->reply, 0);
-    } else if (o.alone && o.slot != slot_of_key(cursor)) {
+    } else if (o.alone && o.slot != slot_of_name(cursor)) {
         reply_error(c->reply, "ERR Cursor slot mismatch with SLOT argument");
     } else {
-        o.slot = slot_of_key(cursor);
+        o.slot = slot_of_name(cursor);
         start_scan(c, &o, at);
     }
 }

@@ -291,7 +291,7 @@ static void note_channel(void *ctx, struct bytes name)
 {
     struct departure *d = ctx;
     const struct slotmap *map = d->worker->map;
-    uint16_t slot = slot_of_key(name);
+    uint16_t slot = slot_of_name(name);
     bool was_ours =
         d->before->group != SLOTMAP_NONE && d->before->map->group_of[slot] == d->before->group;
     if (!was_ours || (map->group_of[slot] != SLOTMAP_NONE && !is_elsewhere(d->worker, slot)))

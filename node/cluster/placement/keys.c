@@ -64,7 +64,7 @@ void keys__reset(bool notes)
         rules_watch(scans[i].shard, notes ? &moving.to : NULL);
     }
     packed = deleted = (struct place){.shard = 0};
-    moving.keys = moving.bytes = moving.handled = 0;
+    moving.keys = moving.bytes = moving.freed = moving.handled = 0;
     moving.refusal[0] = 0;
     parcels__reset();
 }
@@ -74,14 +74,17 @@ static bool is_queue(const struct record *r)
     return record_is_engine(r) && engine_value_of(r)->type == &queue_type;
 }
 
-/* The name of a queue's dead letters depends on whether the queue has a rule. */
+/* The name of a queue's dead letters depends on whether the queue has a legacy rule. */
 static bool loses_dead_letters(struct shard *s, const struct db_key *key)
 {
     struct arena_mark mark = arena_mark(&s->scratch);
     struct exec x = {.key = *key, .scratch = &s->scratch};
     struct db_key dead;
-    bool loses = queue_dead_key(&x, key->name, &dead) && db_peek(s->ks, &dead) != NULL &&
-                 (slot_is_ruled(key->name) != (tag_rules_match(&moving.to, key->name) > 0) ||
+    bool is_renamed = tag_rules_match(slot_rules(), key->name).rule.is_legacy !=
+                      tag_rules_match(&moving.to, key->name).rule.is_legacy;
+    bool loses = queue_dead_key(&x, key->name, &dead) &&
+                 (moving.keeps_queues || db_peek(s->ks, &dead) != NULL) &&
+                 (is_renamed ||
                   slot_by_rules(&moving.to, dead.name) != slot_by_rules(&moving.to, key->name));
     arena_rewind(&s->scratch, mark);
     return loses;
@@ -97,7 +100,9 @@ static void refuse_queue(struct key_text queue)
 static void note_record(void *scan, struct record *r)
 {
     struct scan *s = scan;
-    if (slot_by_rules(&moving.to, record_key(r)) == s->slot) {
+    const struct slotmap *m = worker_self()->map;
+    uint16_t slot = slot_by_rules(&moving.to, record_key(r));
+    if (slot == s->slot) {
         if (!is_queue(r)) return;
         struct db_key key = db_key((uint8_t)s->db, record_key(r));
         if (loses_dead_letters(s->shard, &key)) s->stranded = keys__text(key.name);
@@ -106,6 +111,7 @@ static void note_record(void *scan, struct record *r)
     rules_note(s->shard, (uint8_t)s->db, record_key(r));
     moving.keys++;
     moving.bytes += value_stored_bytes(r);
+    if (m != NULL && m->group_of[slot] != m->group_of[s->slot]) moving.freed += value_bytes(r);
 }
 
 static void note_history(void *scan, const struct db_key *key)
@@ -190,11 +196,7 @@ static void check_neighbours(struct shard *s, const struct db_key *key, const st
     if (!record_is_engine(r)) return;
     const struct engine_value *v = engine_value_of(r);
     struct bytes other;
-    if (is_queue(r) && loses_dead_letters(s, key))
-        refuse_queue(keys__text(key->name));
-    else if (is_queue(r) && moving.keeps_queues)
-        keys__refuse("ERR the key for the dead letters of the queue '%s' would get another name",
-                     keys__text(key->name).text);
+    if (is_queue(r) && loses_dead_letters(s, key)) refuse_queue(keys__text(key->name));
     for (uint32_t i = 0; v->type->link != NULL && v->type->link(v, i, &other); i++) {
         other = scope_add(scope_of(key->name), other, &s->scratch);
         if (slot_of_key(other) == key->slot &&

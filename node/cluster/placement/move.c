@@ -172,12 +172,8 @@ void placement_finish(struct bytes committed)
 /* Returns true once all noted keys are stored in their new groups. */
 static bool send_keys(struct worker *w)
 {
-    struct buf why = {.tag = MEM_CLUSTER};
     struct db_key any;
     if (!job.is_packing) job.changes = keys__watched().changes;
-    if (!job.is_packing && keys__first(&any) && !parcels__have_room(0, &why))
-        keys__refuse("%.*s", (int)why.len, (const char *)why.data);
-    buf_free(&why);
     job.is_packing = true;
     hold_keys(keys__first(&any));
     if (!job.is_packed && !parcels__are_due())
@@ -284,9 +280,10 @@ static enum placement_outcome prepare(struct worker *w, struct placement_report 
 static enum placement_outcome take_part(struct worker *w, const struct placement_order *o,
                                         struct placement_report *out)
 {
-    if (!note(o->attempt, o->wanted)) return PLACEMENT_WORKS;
+    bool is_noted = note(o->attempt, o->wanted);
+    moving.keeps_queues = o->is_unasked;
+    if (!is_noted) return PLACEMENT_WORKS;
     moving.sends_nothing = false;
-    moving.keeps_queues = o->watch_ms > 0;
     moving.is_receiving = rules_state.stage == RULES_SETTLED;
     if (o->phase == PLACEMENT_PREPARE) return prepare(w, out);
     if (o->phase == PLACEMENT_SEND) return send_keys(w) ? PLACEMENT_DONE : PLACEMENT_WORKS;

@@ -16,6 +16,7 @@
 #include "shard/base/buf_array.h"
 #include "shard/base/log.h"
 #include "shard/base/memory/budget.h"
+#include "shard/base/memory/headroom.h"
 #include "shard/db/cold.h"
 #include "shard/db/reserved.h"
 #include "shard/exec/evict.h"
@@ -27,7 +28,8 @@
 #define PARCEL_BYTES (32u << 10)
 #define MESSAGE_BYTES (512u << 10)
 #define CALL_MS 3000u
-#define MARGIN_SHARE 32u /* This share of maxmemory stays free for clients. */
+#define MARGIN_SHARE 32u  /* This share of maxmemory stays free for clients. */
+#define ELEMENT_BYTES 16u /* About what an element takes in memory beyond its text. */
 
 /* The end of a parcel's name. The numbers are big-endian, so that parcels sort in the order in which
  * they must be unpacked. */
@@ -57,19 +59,28 @@ static struct {
 } out;
 
 static struct {
-    uint64_t received; /* The bytes that this attempt has stored. */
+    uint64_t stored; /* The bytes of this attempt's parcels, which count as work memory. */
+    uint64_t coming; /* About what the keys from other groups will take. */
     bool is_listed;
     struct buf names; /* Each is a struct name. */
     size_t done;
 } in = {.names.tag = MEM_CLUSTER};
 
+/* The parcels are no reason to evict a key or to refuse a write. */
+static void set_stored(uint64_t bytes)
+{
+    budget_count_as_work((int64_t)(bytes - in.stored));
+    in.stored = bytes;
+}
+
 void parcels__reset(void)
 {
+    set_stored(0);
     for (struct outbox *o = out.to; o < out.to + COUNT_OF(out.to); o++) {
         buf_free(&o->records);
-        *o = (struct outbox){.records.tag = MEM_CLUSTER};
+        *o = (struct outbox){.records.tag = MEM_EXEC};
     }
-    out.bytes = out.called_bytes = in.received = in.done = 0;
+    out.bytes = out.called_bytes = in.coming = in.done = 0;
     uint64_t now_us = (uint64_t)clock_wall_us(&clock_real);
     out.run_us = now_us > out.run_us ? now_us : out.run_us + 1;
     out.is_stale = true;
@@ -90,30 +101,36 @@ static size_t whole_records(struct bytes records, size_t least)
 
 /* ---- Storing */
 
-bool parcels__have_room(uint64_t bytes, struct buf *why)
+/* Only what the node has after the change counts, so a full node can give keys away. A cache makes
+ * room for a few keys as it does for any write. */
+static bool has_room(void)
 {
     uint64_t limit = atomic_load(&node.shared.maxmemory);
-    if (limit == 0 || budget_use().lasting + bytes <= limit - limit / MARGIN_SHARE ||
-        db_tier(node.workers[0]->shard.ks) != NULL)
+    if (limit == 0 || in.coming <= moving.freed || db_tier(node.workers[0]->shard.ks) != NULL)
         return true;
-    buf_addf(why, "OOM A node is too close to maxmemory to move the keys. Raise it first");
-    return false;
+    return budget_use().lasting + in.coming - moving.freed <= limit - limit / MARGIN_SHARE ||
+           (node.shared.evict.order != EVICT_NOTHING && in.coming - moving.freed <= limit / 4);
 }
 
-static bool may_store(struct bytes records, struct buf *why)
+static bool may_store(struct bytes records, bool are_foreign, struct buf *why)
 {
     struct journal_record_raw u;
-    struct bytes key;
+    struct bytes arg;
     for (size_t at = 0; at < records.len && why->len == 0; at += u.bytes) {
         if (journal_record_decode(records.data + at, records.len - at, &u) != RC_OK ||
-            !journal_record_arg(&u.args, &key))
+            !journal_record_arg(&u.args, &arg))
             buf_addf(why, "ERR A parcel of keys is malformed");
         else if (u.db >= config.databases || config.databases > RESERVED_DB)
             buf_addf(why, "ERR Keys can move only if `databases` is alike on all nodes, and "
                           "below 256");
+        for (bool more = are_foreign && why->len == 0; more;
+             more = journal_record_arg(&u.args, &arg))
+            in.coming += arg.len + ELEMENT_BYTES;
     }
-    /* An unpacked value takes about twice the bytes of its records. */
-    return why->len == 0 && parcels__have_room(2 * (in.received + records.len), why);
+    if (why->len == 0 && (!has_room() || !headroom_has_copies(2, records.len)))
+        buf_addf(why, "OOM A node lacks the memory for the keys that it would get. Raise maxmemory "
+                      "first");
+    return why->len == 0;
 }
 
 /* Begins the name of a parcel, with a hash tag that leads to a slot of this group. */
@@ -137,9 +154,9 @@ static void store(struct worker *w, struct label label, struct bytes records, st
         group == SLOTMAP_NONE || w->map->groups[group].slots_count == 0 ||
         node.shared.refusing != 0)
         buf_addf(why, "TRYAGAIN This node is not ready for the keys");
-    if (why->len > 0 || !may_store(records, why)) return;
+    if (why->len > 0 || !may_store(records, label.group != group, why)) return;
     struct name n = name_start(w);
-    in.received += records.len;
+    set_stored(in.stored + records.len);
     moving.has_parcels = true;
     keys__begin_writing();
     for (uint64_t index = 0; records.len > 0 && why->len == 0; index++) {
@@ -387,6 +404,7 @@ static bool take_parcels(bool are_own, uint64_t until_ns)
 
 bool parcels__unpack(uint64_t until_ns)
 {
+    set_stored(0);
     return take_parcels(true, until_ns);
 }
 

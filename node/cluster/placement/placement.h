@@ -37,6 +37,7 @@ struct placement_order {
     const struct tag_rules *active, *wanted;
     struct bytes ticks; /* In MOVE, each is a struct placement_tick. */
     uint32_t watch_ms;  /* In NOTE, for how long to count the requests for the last wanted rule. */
+    bool is_unasked;    /* The agent has begun the change. */
     bool is_awaited;    /* This node is the primary of a group that has yet to finish the phase. */
     bool has_told;      /* This node is a replica whose counts for this attempt are in the sums. */
 };

@@ -22,13 +22,13 @@ extern struct moving {
     uint64_t attempt;
     struct tag_rules to;
     _Atomic uint64_t keys, bytes; /* What the scan has found. */
+    _Atomic uint64_t freed;       /* The memory of the keys that leave this group. */
     _Atomic uint64_t handled;
     bool sends_nothing; /* The other groups take no part, so only keys that stay here are packed. */
     bool skips_foreign; /* The keys that leave were sent before. */
     bool is_receiving;  /* Other primaries may send parcels of this attempt. */
     bool has_parcels;
-    bool
-        keeps_queues; /* The change is the agent's, which must not rename a queue's dead letters. */
+    bool keeps_queues; /* The agent's changes must not rename a queue's dead letters. */
     char refusal[400]; /* Why the keys cannot move, or empty. */
 } moving;
 
@@ -63,8 +63,6 @@ bool parcels__are_in_flight(void);
 uint64_t parcels__sent(void); /* Returns a counter of the messages that have arrived. */
 void parcels__reset(void);
 void parcels__close(void);
-/* Returns false, with the reason in `why`, unless the node has memory for that much more. */
-bool parcels__have_room(uint64_t bytes, struct buf *why);
 /* These two run a slice, and return true when no such parcel is left. */
 bool parcels__unpack(uint64_t until_ns);
 bool parcels__drop_others(uint64_t until_ns); /* Deletes those of other attempts. */

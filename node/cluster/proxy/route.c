@@ -36,7 +36,7 @@ void route__add_slot(const struct slotmap *m, struct whereabouts *keys, uint16_t
 
 void route__add_keys(struct worker *w, struct whereabouts *keys, const struct request *rq)
 {
-    if (likely(spec_is_simple(rq->spec, rq->argc))) {
+    if (likely(spec_is_simple(rq->spec, rq->argc) && !(rq->spec->key_flags & KEY_NOT_KEY))) {
         route__add_slot(w->map, keys, rq->key.slot);
         return;
     }
@@ -44,7 +44,7 @@ void route__add_keys(struct worker *w, struct whereabouts *keys, const struct re
     struct arena_mark mark = arena_mark(&w->args);
     uint32_t *positions, count = route__keys(&w->args, rq, &positions);
     for (uint32_t i = 0; i < count && !keys->apart; i++)
-        route__add_slot(w->map, keys, slot_of_key(rq->argv[positions[i]]));
+        route__add_slot(w->map, keys, cluster_slot_of(rq->spec, rq->argv[positions[i]]));
     arena_rewind(&w->args, mark);
 }
 
@@ -258,7 +258,7 @@ static bool wants_own_node(const struct conn *c)
  * different slot for such a key, so a redirect would not help it. */
 bool route__has_ruled_key(struct worker *w, const struct request *rq)
 {
-    if (likely(slot_rules()->len == 0) || rq->argc == 0 || (rq->spec->flags & CMD_PUBSUB))
+    if (likely(slot_rules()->len == 0) || rq->argc == 0 || (rq->spec->key_flags & KEY_NOT_KEY))
         return false;
     struct arena_mark mark = arena_mark(&w->args);
     bool has = false;

@@ -106,7 +106,8 @@ static void survey_one(struct conn *c, const struct request *rq, void *ctx)
 {
     struct survey *s = ctx;
     bool is_one_group = route__is_one_group(c->worker->map);
-    if (!(rq->spec->flags & CMD_PUBSUB) || !proxy_is_one_address(c))
+    if (!(rq->spec->flags & CMD_PUBSUB) ||
+        !(proxy_is_one_address(c) || cluster_is_ruled_channel(rq)))
         route__add_keys(c->worker, &s->keys, rq);
     if (route__loads_script(rq->spec) && !conn_is_peer(c)) spread_script(c, rq->argv[2]);
     s->may_roam |= across_wants_script(c, rq) || across_wants_sort(c, rq);

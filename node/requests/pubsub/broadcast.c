@@ -149,7 +149,7 @@ void cluster_publish(const struct worker *w, enum broadcast_kind kind, struct by
     const struct slotmap *m = w->map;
     uint16_t group = m->nodes[w->map_me].group;
     bool stays = kind == BROADCAST_SHARD && !one_address.has_listeners() &&
-                 m->group_of[slot_of_key(channel)] == group;
+                 m->group_of[slot_of_name(channel)] == group;
     if (m->nodes_count == 1 ||
         (stays && (group == SLOTMAP_NONE || m->groups[group].members_count == 1)))
         return;

@@ -364,7 +364,5 @@ def test_a_rule_that_fills_a_node():
         owner = nodes[nodes[0].call("CLUSTER", "KEYSLOT", "it's:q:1") // 8192]
         soon(lambda: not fill(owner.server, "it's:q:", 210, 100_000))
         with problem(owner, "tag-rule", "notice") as said:
-            for node in nodes:
-                node.call("CONFIG", "SET", "maxmemory", "200mb", "LOCAL")
-        moonctl(owner, *shlex.split(said.split("`")[1])[1:])
+            moonctl(owner, *shlex.split(said.split("`")[1])[1:])
         assert all(node.call("DBSIZE") > 50 for node in nodes)

@@ -46,9 +46,9 @@ def test_a_rule_from_its_suggestion_to_its_removal(tmp_path):
             queued = [("MULTI",), ("LPUSH", "bull:mail:wait", *KEYS), ("DEL", *KEYS), ("EXEC",)]
             assert node.client().pipeline([*queued, *[("EVAL", TAKE, 1, "bull:mail:wait")] * len(KEYS)])[4:] == [1] * len(KEYS)
         client.pipeline([("RENAME", KEYS[0], "bull:mail:first"), ("DEL", KEYS[1], KEYS[2]), ("MQ", "CREATE", "bull:mail:queue", "MAXDELIVERY", 1),
-                         ("XADD", "bull:mail:queue::mq:dlq", "*", "f", "dead")])
+                         ("XADD", "{bull:mail:queue}::mq:dlq", "*", "f", "dead")])
         held = contents(client)
-        assert len(held) == len(KEYS) + 1 and "would lose its dead letters" in replica.error("CLUSTER", "TAGRULES", "DEL", RULE)
+        assert len(held) == len(KEYS) + 1 and client.call("MQ", "DLQLEN", "bull:mail:queue") == 1
         owner, other = (first, second) if slot < 8192 else (second, first)
         move_slots(owner, other, slot, slot)
         caught_up(first, replica)
@@ -64,7 +64,6 @@ def test_a_rule_from_its_suggestion_to_its_removal(tmp_path):
         with start_moon(args=[*DIGESTS, "--dbfilename", "all.rdb"], folder=str(tmp_path)) as alone, start_cluster(primaries=2, args=DIGESTS) as fresh:
             fresh.wait_ok()
             done("restore", tmp_path / "backup", "-p", fresh.nodes[0].port, "--yes")
-            assert alone.client().call("RENAME", "{bull:mail:queue}::mq:dlq", "bull:mail:queue::mq:dlq")  # A node without rules has renamed it.
             assert contents(plain(fresh.nodes[0])) == held == contents(alone.client()) and rules_of(fresh.nodes[1]) == [RULE.encode()]
         client.call("FLUSHALL")
         assert client.call("CLUSTER", "TAGRULES", "DEL", RULE) == b"OK"

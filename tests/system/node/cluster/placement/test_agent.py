@@ -160,8 +160,7 @@ def test_a_worker_may_look_twice_for_each_job_that_it_takes(cluster):
     pytest.param("large:", [("SETRANGE", f"large:{n}", 9 << 20, "x") for n in range(4)], "the family is large", marks=pytest.mark.full),
     ("direct:", [("SADD", "direct:a", 1)] * 2, "cluster clients use its keys"),
     ("hot:", [("SADD", "hot:a", 1)] * 2000, "its keys also get"),
-    ("shown:", [("SCARD", "shown:a")] * 500, "its keys are mostly read"),
-    ("mq:", [("MQ", "CREATE", "mq:jobs")], "the key for the dead letters")], ids=lambda value: value if isinstance(value, str) else "")
+    ("shown:", [("SCARD", "shown:a")] * 500, "its keys are mostly read")], ids=lambda value: value if isinstance(value, str) else "")
 def test_the_agent_leaves_alone(cluster, prefix, others, reason):
     front = cluster.nodes[0]
     for node in cluster.nodes:

@@ -14,6 +14,7 @@ from moonlib.groups import groups_of, in_sync, serving, set_mode
 from moonlib.resp import Disconnected, ReplyError, encode
 from moonlib.server import start_moon
 from moonlib.setups import FULL
+from moonlib.slots import crc16
 from moonlib.together import until
 from system.cli.backup.test_restore import await_archive
 from system.node.data.cdc.test_cdc_cluster import Consumer, checkpoint
@@ -28,8 +29,8 @@ def listed(node):
     return {name.decode(): value for name, value in zip(flat[::2], flat[1::2])}
 
 
-def change(node, verb, rule="job:"):
-    assert node.call("CLUSTER", "TAGRULES", verb, rule) == b"OK"
+def change(node, verb, rule="job:", *options):
+    assert node.call("CLUSTER", "TAGRULES", verb, rule, *options) == b"OK"
 
 
 def await_rules(cluster, rules):
@@ -276,7 +277,10 @@ def test_what_cannot_move_is_refused_and_stays(cluster):
     held = fill(first) if not FULL else None
     assert "compaction rule" in second.error("CLUSTER", "TAGRULES", "DEL", "ts:")
     for rule in ("mq:", "mq:a"):  # The second leaves the queue in its slot.
-        assert "'mq:a' would lose its dead letters" in second.error("CLUSTER", "TAGRULES", "ADD", rule)
+        assert "'mq:a' would lose its dead letters" in second.error("CLUSTER", "TAGRULES", "ADD", rule, "LEGACY")
+    for verb in ("ADD", "DEL"):
+        change(first, verb, "mq:")
+        assert first.call("MQ", "DLQLEN", "mq:a") == 1 == first.call("XLEN", "{mq:a}::mq:dlq")
     assert "for the nodes" in second.error("CLUSTER", "TAGRULES", "PARCELS", "x" * 32, "x")
     if FULL:
         assert "--force" in ctl("cluster", "tag-rules", "add", "big:", "-p", second.port)[2]
@@ -291,7 +295,7 @@ def test_what_cannot_move_is_refused_and_stays(cluster):
 
 def test_a_queue_finds_its_dead_letters_after_a_restore_without_its_rule(cluster, tmp_path):
     first = cluster.primaries[0]
-    change(first, "ADD")
+    change(first, "ADD", "job:", "LEGACY")
     with first.client() as client:
         for db in (3, 0):
             client.pipeline([("SELECT", db), ("MQ", "CREATE", "job:none"), ("MQ", "CREATE", "job:q", "MAXDELIVERY", 1), ("MQ", "PUSH", "job:q", "f", "dead")])
@@ -305,6 +309,53 @@ def test_a_queue_finds_its_dead_letters_after_a_restore_without_its_rule(cluster
         code, _, said = ctl("restore", tmp_path / "backup", "--merge", "-p", alone.port, "--yes")
         assert code == 10 and "job:q lacks its dead letters" in said
         assert client.pipeline([("GET", "{job:q}::mq:dlq"), ("XLEN", "job:q::mq:dlq"), ("FLUSHALL",)]) == [b"in the way", 1, b"OK"]
+
+
+def test_a_rule_keeps_hash_tags_together_and_leaves_channels_alone(cluster):
+    """As Redisson does it: a script names a key, a key with that name as its tag, and a shard channel, at the node of their slot without rules."""
+    script = "redis.call('INCR', KEYS[1]) redis.call('INCR', KEYS[2]) redis.call('SPUBLISH', KEYS[3], 'x') return 1"
+    names = [f"job:{n}" for n in range(8)]
+    homes = {name: cluster.primaries[cluster.replica.call("CLUSTER", "KEYSLOT", name) >= 8192] for name in names}
+    with contextlib.ExitStack() as stack:
+        listeners, writers = ({name: stack.enter_context(homes[name].client()) for name in names} for _ in range(2))
+        for node in cluster.nodes:
+            node.call("CONFIG", "SET", "cluster-mode", "redirect")
+            stack.callback(node.call, "CONFIG", "SET", "cluster-mode", "proxy")
+        for name in names:
+            listeners[name].call("SSUBSCRIBE", f"bell:{{{name}}}")
+        for turn, verb in enumerate(("ADD", "DEL")):
+            change(cluster.nodes[0], verb)
+            await_rules(cluster, [b"job:"] * (verb == "ADD"))
+            for name, writer in writers.items():
+                keys = name, f"count:{{{name}}}", f"bell:{{{name}}}"
+                assert writer.call("EVAL", script, 3, *keys) == 1 and writer.call("SPUBLISH", keys[2], "x") == 1
+                assert writer.pipeline([("MULTI",), ("SPUBLISH", keys[2], "x"), ("MGET", *keys[:2]), ("EXEC",)])[3][1] == [b"%d" % (turn + 1)] * 2
+                assert [listeners[name].read_raw() for _ in range(3)] == [encode(["smessage", keys[2], "x"])] * 3
+
+
+@pytest.mark.parametrize("policy, form", [("noeviction", []), ("allkeys-lru", ["LEGACY"])])
+def test_a_full_node_gives_its_keys_away_in_steps_that_hold_only_some(policy, form):
+    keys = [f"job:{n}" for n in range(500)]
+    with start_cluster(3, 0, **{**OPTIONS, "shards": 1, "args": [*PROXY, "--maxmemory", "40mb", "--maxmemory-policy", policy]}) as cluster:
+        front = cluster.nodes[0]
+        change(front, "ADD", "job:", *form)
+        with front.client() as client, front.client() as operator:
+            written = client.pipeline([("SET", key, "x" * 90000) for key in keys]).count(b"OK")
+
+            def held():
+                return written - sum(int(node.text("INFO", "stats").split("evicted_keys:")[1].split()[0]) for node in cluster.nodes)
+
+            before = held()
+            assert 300 < before < len(keys)
+            hold_at("sending", front, operator, "DEL")
+            assert listed(front)["keys"] < before / 2 and client.call("EXISTS", *(key for key in keys if crc16(key.encode()) % 16384 < 8192)) > before / 3
+            front.call("DEBUG", "HOLD-RULES", "none")
+            assert operator.read_raw() == b"+OK\r\n" and client.call("EXISTS", *keys) == held() > before - 10
+            assert client.pipeline([("SET", key, "x" * 90000) for key in keys]) == [b"OK"] * len(keys) and client.call("DBSIZE") == len(keys)
+        if policy == "noeviction":
+            assert "lacks the memory" in front.error("CLUSTER", "TAGRULES", "ADD", "job:") and front.call("EXISTS", *keys) == len(keys)
+            change(front, "DEL")
+            assert listed(front)["stored"] == b"" and front.call("EXISTS", *keys) == len(keys)
 
 
 @pytest.mark.full

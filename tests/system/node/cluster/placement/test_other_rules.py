@@ -40,7 +40,7 @@ def following(log, source, target):
 @pytest.fixture(name="ruled")
 def fixture_ruled():
     with start_cluster(2, 0, **OPTIONS) as cluster:
-        change(cluster.nodes[0], "ADD")
+        change(cluster.nodes[0], "ADD", "job:", "LEGACY")
         await_rules(cluster, [b"job:"])
         yield cluster.nodes[0]
 
@@ -93,7 +93,7 @@ def test_a_restore_brings_its_keys_before_the_timers_of_a_queue_write_them(tmp_p
         soon(lambda: letters(client) == 2)
     with start_cluster(1, 0, appendonly="yes", args=["--cluster-mode", "redirect"]) as cluster:
         (node,) = cluster.nodes
-        change(node, "ADD")
+        change(node, "ADD", "job:", "LEGACY")
         done("restore", tmp_path / "backup", "-p", node.port, "--yes")
         soon(lambda: letters(node.connection) == 2 and int(node.call("GET", "job:fired")) > 100)
         assert node.call("KEYS", "*dlq") == [PLAIN.encode()]
