@@ -23,6 +23,15 @@ def test_page(page):
     assert result.returncode == 0, result.stdout
 
 
+@pytest.mark.full
+@pytest.mark.parametrize("name", ["start/application.md", "recipes/exactly-once.md", "recipes/rag.md", "recipes/graph-rag.md"])
+def test_the_program_also_runs_on_a_cluster(tmp_path, name):
+    page = tmp_path / "page.md"
+    page.write_text("<!-- node: cluster -->\n<!-- setup: moonctl health --wait 60s -->\n" + (ROOT / "docs" / name).read_text("utf-8"), "utf-8")
+    result = run(page)
+    assert result.returncode == 0, result.stdout
+
+
 RIGHT_AND_WRONG = r'''
 <!-- varies: 1-0 -->
 ```moon
