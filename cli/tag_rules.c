@@ -7,7 +7,6 @@
 #include "shard/base/kinship.h"
 
 #define PROGRESS_MS 250
-#define CROWDED_KEYS 100000
 
 static const struct resp_value *ask_list(struct peer *node)
 {
@@ -97,39 +96,28 @@ static void report_suggested(struct member *m, struct tag_rules *told)
     }
 }
 
-/* A rule without a star puts all its keys into one slot, which no rebalancing can divide. */
-static void report_crowded(struct members *members, struct member *m)
-{
-    static struct tag_rules rules;
-    uint32_t primaries = 0;
-    EACH_MEMBER (other, members)
-        primaries += other->slots > 0;
-    rules = tag_rules_of(member_peer(m));
-    for (struct bytes rest = tag_rules_text(&rules); rest.len > 0 && primaries > 1;) {
-        struct bytes rule = tag_rules_next(&rest);
-        char slot[8], advice[400];
-        if (memchr(rule.data, '*', rule.len) != NULL) continue;
-        snprintf(slot, sizeof slot, "%u", slot_by_rules(&rules, rule));
-        int64_t keys = PEER_TRY(member_peer(m), "CLUSTER", "COUNTKEYSINSLOT", slot)->integer;
-        if (keys <= CROWDED_KEYS) continue;
-        snprintf(advice, sizeof advice, "If that node is short of memory: %s",
-                 tag_rules_command("remove --force", rule));
-        doctor_report("tag rules", VERDICT_WARNING, cli_keep(bytes_of(advice)),
-                      "the rule %.*s keeps %lld keys in one slot, on %s", BYTES_ARG(rule),
-                      (long long)keys, m->address);
-    }
-}
-
 void tag_rules_examine(struct members *members)
 {
     static struct tag_rules told;
-    EACH_MEMBER (m, members) {
+    EACH_MEMBER (m, members)
         report_suggested(m, &told);
-        if (m->slots > 0) report_crowded(members, m);
-    }
 }
 
 /* ---- moonctl cluster tag-rules */
+
+/* The figures are those from before the agent acted, so they tell what it saves. */
+static void show_placed(const struct resp_value *all)
+{
+    output_table("placed", "key state rules slots node crossed_per_minute microseconds_each");
+    for (const struct resp_value *e = all->items; e < all->items + all->count; e++)
+        OUTPUT_ROW(AS_LITERAL(fields_get(e, "key")->text, STYLE_PLAIN),
+                   AS_LITERAL(fields_get(e, "state")->text, STYLE_PLAIN),
+                   AS_LITERAL(fields_get(e, "rules")->text, STYLE_PLAIN),
+                   AS_NUMBER(fields_get(e, "slots")->integer),
+                   AS_LITERAL(fields_get(e, "node")->text, STYLE_PLAIN),
+                   AS_NUMBER(fields_get(e, "crossed-per-minute")->integer),
+                   AS_NUMBER(fields_get(e, "microseconds-each")->integer));
+}
 
 static enum cli_exit show(struct peer *node)
 {
@@ -146,11 +134,15 @@ static enum cli_exit show(struct peer *node)
     output_table("rules", "rule state");
     for (struct bytes rest = tag_rules_text(&shown); rest.len > 0;) {
         struct bytes rule = tag_rules_next(&rest);
-        const char *state = !tag_rules_has(&active, rule) ? "being added"
-                            : tag_rules_has(&next, rule)  ? "in force"
-                                                          : "being removed";
+        struct tag_rule now = tag_rules_find(&active, rule);
+        const char *state = now.reach == 0                ? "being added"
+                            : !tag_rules_has(&next, rule) ? "being removed"
+                            : now.reach < SLOT_COUNT      ? "in force for some keys"
+                            : now.is_legacy               ? "in force, except in hash tags"
+                                                          : "in force";
         OUTPUT_ROW(AS_LITERAL(rule, STYLE_PLAIN), AS_WORDS(state, STYLE_PLAIN));
     }
+    show_placed(fields_get(list, "placed"));
     output_end();
     return CLI_OK;
 }
@@ -211,7 +203,10 @@ enum cli_exit cli_cluster_tag_rules(int argc, char **argv)
     struct args args = ARGS(
         "moonctl cluster tag-rules list|add|remove [RULE] [OPTION…]", options,
         "A tag rule keeps all keys that begin alike on one node, as a common {hash tag} would.\n"
-        "A * in it stands for any text up to the character after it.\n"
+        "A * in it stands for any text up to the character after it. With {*}, only that text "
+        "counts.\n"
+        "`list` also shows the keys that the agent has placed, and their requests across nodes "
+        "before.\n"
         "The keys that exist move when a rule is added or removed, and wait for about a second.\n"
         "\nexamples:\n"
         "  moonctl cluster tag-rules add 'bull:*:'\n"

@@ -212,7 +212,9 @@ static void sample_names(struct peer *p, struct buf *names)
 static bool is_candidate(const struct proposal *p)
 {
     bool is_queue = p->kinds == (IS_QUEUE | IS_SET) && p->kinship.keys <= STRUCTURES_MAX;
-    return name_of(p).len > 0 && p->keys <= KEYS_MAX && (is_queue || p->requests >= REQUESTS_MIN);
+    struct rule_text prefix = rule_prefix(name_of(p));
+    return name_of(p).len > 0 && !slot_is_ruled(rule_bytes(&prefix)) && p->keys <= KEYS_MAX &&
+           (is_queue || p->requests >= REQUESTS_MIN);
 }
 
 /* If two families overlap, the one that was seen in use wins, or else the wider one. */

@@ -6,29 +6,19 @@
 #include "shard/base/scope.h"
 #include "shard/base/slot.h"
 
-static bool is_in_word(uint8_t ch)
-{
-    return (ch >= '0' && ch <= '9') || ((ch | 32) >= 'a' && (ch | 32) <= 'z') || ch > 127;
-}
-
-static bool fits_rule(uint8_t ch)
-{
-    return ch > ' ' && ch != 127 && ch != '{' && ch != '}' && ch != '*';
-}
-
 static void note_next(struct kinship *k, uint8_t next)
 {
     if (k->next_kinds == 0 || next != k->next) k->next_kinds = k->next_kinds == 0 ? 1 : 2;
     k->next = next;
-    k->ends_word |= !is_in_word(next);
+    k->ends_word |= !rule_is_in_word(next);
 }
 
 void kinship_add(struct kinship *k, struct bytes key)
 {
     bool is_first = k->keys++ == 0;
     uint32_t most = is_first ? (uint32_t)sizeof k->common : k->len, len = 0;
-    if (slot_has_tag(key) || slot_is_ruled(key) || scope_of(key).len > 0) most = 0;
-    for (; len < most && len < key.len && fits_rule(key.data[len]); len++) {
+    if (slot_has_tag(key) || scope_of(key).len > 0) most = 0;
+    for (; len < most && len < key.len && rule_fits(key.data[len]); len++) {
         if (is_first) k->common[len] = key.data[len];
         if (k->common[len] != key.data[len]) break;
     }
@@ -47,12 +37,12 @@ struct rule_text kinship_family(const struct kinship *k)
     if (k->next_kinds == 1 && k->len > 1) {
         char text[RULE_BYTES_MAX + 1];
         r.len = (uint32_t)snprintf(
-            text, sizeof text, fits_rule(k->next) && k->next < 127 ? "{%.*s}%c" : "{%.*s}\\x%02x",
+            text, sizeof text, rule_fits(k->next) && k->next < 127 ? "{%.*s}%c" : "{%.*s}\\x%02x",
             (int)k->len, (const char *)k->common, k->next);
         memcpy(r.data, text, r.len);
         return r;
     }
-    while (r.len > 0 && !k->ends_word && is_in_word(k->common[r.len - 1]))
+    while (r.len > 0 && !k->ends_word && rule_is_in_word(k->common[r.len - 1]))
         r.len--;
     if (r.len < 2) r.len = 0;
     memcpy(r.data, k->common, r.len);
@@ -68,12 +58,12 @@ int rule_split(struct bytes rule, struct bytes *tag)
 {
     size_t end = 1;
     if (rule.len == 0 || rule.len > RULE_BYTES_MAX || rule.data[0] != '{') return -1;
-    while (end < rule.len && fits_rule(rule.data[end]))
+    while (end < rule.len && rule_fits(rule.data[end]))
         end++;
     if (end == 1 || end == rule.len || rule.data[end] != '}') return -1;
     const uint8_t *last = rule.data + end + 1;
     *tag = bytes_view(rule.data + 1, end - 1);
-    if (rule.len == end + 2) return fits_rule(last[0]) ? last[0] : -1;
+    if (rule.len == end + 2) return rule_fits(last[0]) ? last[0] : -1;
     if (rule.len != end + 5 || last[0] != '\\' || last[1] != 'x') return -1;
     int high = hex_digit(last[2]), low = hex_digit(last[3]);
     return high < 0 || low < 0 ? -1 : high * 16 + low;

@@ -8,6 +8,15 @@
 
 #define RULE_BYTES_MAX 64u
 
+static inline bool rule_is_in_word(uint8_t ch)
+{
+    return (ch >= '0' && ch <= '9') || ((ch | 32) >= 'a' && (ch | 32) <= 'z') || ch > 127;
+}
+static inline bool rule_fits(uint8_t ch) /* True if the byte stands for itself in a rule. */
+{
+    return ch > ' ' && ch != 127 && ch != '{' && ch != '}' && ch != '*';
+}
+
 struct kinship { /* A zeroed struct has no keys. */
     uint8_t common[RULE_BYTES_MAX - (sizeof "{}\\x00" - 1)];
     uint32_t len, keys;
@@ -31,7 +40,7 @@ static inline struct rule_text rule_text_of(struct bytes text) /* Cuts a longer 
     if (r.len > 0) memcpy(r.data, text.data, r.len);
     return r;
 }
-/* The result is empty if there is no family, or if some key has a hash tag or a rule already. */
+/* The result is empty if there is no family, or if some key has a hash tag. */
 struct rule_text kinship_family(const struct kinship *k);
 
 /* For a rule such as {name}: or {name}\x06, returns its last byte, and the name in *tag. Returns -1

@@ -99,10 +99,12 @@ static void find_in_memory(struct bytes info, struct buf *list)
             room / (1 << 20));
     struct bytes rule = fields_text(info, "tag_rule_crowded");
     if (rule.len > 0 && fields_number(info, "cluster_size") > 1)
-        problems_add(list, "tag-rule", share > 0.8 ? SEVERITY_WARNING : SEVERITY_NOTICE,
-                     "a tag rule keeps keys in one slot that take over half of its memory: "
-                     "`moonctl cluster tag-rules remove --force -- %.*s` spreads them",
-                     SIZE_OF(rule));
+        problems_add(
+            list, "tag-rule", share > 0.8 ? SEVERITY_WARNING : SEVERITY_NOTICE,
+            "a tag rule keeps %.0f keys of %.1f MB in one of its slots, which no rebalancing can "
+            "divide: `moonctl cluster tag-rules remove --force -- %.*s` spreads them",
+            fields_number(info, "tag_rule_crowded_keys"),
+            fields_number(info, "tag_rule_crowded_bytes") / 1e6, SIZE_OF(rule));
 }
 
 static void find_in_disk(struct bytes info, struct buf *list)

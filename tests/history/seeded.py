@@ -241,18 +241,18 @@ class Storm:
 
 
 @contextlib.contextmanager
-def storm(draw_plan, folder):
+def storm(draw_plan, folder, kind=Storm, **options):
     """Runs a storm, and yields it with its cluster still running."""
     with network(NODES) as net, Apart(net, ["--cluster-mode", "proxy"]) as cluster:
         plan = draw_plan()
         print(plan)
         simulator.set_weather(**CALM, keeps_undo="power" in plan.faults)
-        cluster.options.update(shards=plan.shards, appendonly="yes")
+        cluster.options.update(shards=plan.shards, appendonly="yes", **options)
         cluster.form(NODES // (1 + plan.replicas), plan.replicas, spares=0)
         for members in cluster.groups:
             groups.set_mode(members, plan.mode)
         for members in cluster.groups:
             soon(lambda members=members: all(groups.group_info(node)["mode"] == plan.mode for node in members))
-        running = Storm(plan, cluster, folder)
+        running = kind(plan, cluster, folder)
         running.run()
         yield running

@@ -29,7 +29,7 @@
     "on. CLUSTER TAGRULES LIST shows its phase"
 
 /* The words of the definition, after its empty name. Version 0.2.0 has those before CHANGE. */
-enum { ACTIVE = 1, WANTED, AWAITED, OBSTACLE, CHANGE, TICKS, LIFTED, NEWS, TRIED, GOAL, WORDS };
+enum { ACTIVE = 1, WANTED, AWAITED, OBSTACLE, CHANGE, TICKS, LIFTED, NEWS, OWN, GOAL, WORDS };
 
 static const struct def_key version_key = {sizeof SLOTMAP_RULES_ITEM - 1, SLOTMAP_RULES_ITEM};
 static char initial_text[TAG_RULES_BYTES_MAX + 1];
@@ -38,7 +38,6 @@ static bool is_proposing;
 /* What this node has last reported, and in which attempt and phase. */
 static struct placement_report report;
 static struct tags_change reported;
-static uint64_t told_attempt; /* The last one for which this node, as a replica, has sent counts. */
 
 void tags__read(const struct defs *list, struct tags *s)
 {
@@ -53,7 +52,7 @@ void tags__read(const struct defs *list, struct tags *s)
     (void)tag_rules_parse(def_word(d, ACTIVE), &s->active);
     (void)tag_rules_parse(def_word(d, WANTED), &s->wanted);
     (void)tag_rules_parse(def_word(d, LIFTED), &s->lifted);
-    (void)tag_rules_parse(def_word(d, TRIED), &s->tried);
+    (void)tag_rules_parse(def_word(d, OWN), &s->own);
     size_t len = def_word(d, CHANGE).len;
     if (len >= offsetof(struct tags_change, watch_ms)) { /* The agent's fields may be missing. */
         memcpy(&s->change, d->words[CHANGE].data, len < sizeof s->change ? len : sizeof s->change);
@@ -118,6 +117,11 @@ static const char *hindrance_of(const struct slotmap *m)
     return moves ? "TRYAGAIN Tag rules cannot change while slots are moving" : NULL;
 }
 
+bool tags__are_hindered(void)
+{
+    return hindrance_of(worker_self()->map) != NULL;
+}
+
 /* ---- Planning the steps of a change. */
 
 struct edit {
@@ -147,7 +151,7 @@ static void put(struct plan *p, struct edit *e)
                                        s->ticks,
                                        tag_rules_text(&s->lifted),
                                        e->news.len > 0 ? buf_bytes(&e->news) : s->news,
-                                       tag_rules_text(&s->tried),
+                                       tag_rules_text(&s->own),
                                        s->change.stride > 0 ? tag_rules_text(&s->goal)
                                                             : BYTES_LIT("")};
     plan__put(p, DEF_TAGS, words, WORDS);
@@ -177,7 +181,7 @@ static void begin_attempt(struct edit *e)
     c->attempt++;
     c->layout = layout_of(m);
     c->map_version = m->version;
-    c->keys = c->bytes = c->uses = c->direct_uses = c->reads = 0;
+    c->keys = c->bytes = 0;
     enter(e, hindrance_of(m) == NULL ? PLACEMENT_NOTE : PLACEMENT_WAITS);
 }
 
@@ -188,8 +192,7 @@ static void begin_change(struct edit *e, const struct tag_rules *wanted, const s
     e->s.obstacle = BYTES_LIT("");
     e->s.change.keys_max = o != NULL ? o->keys_max : UINT64_MAX;
     e->s.change.bytes_max = o != NULL ? o->bytes_max : UINT64_MAX;
-    e->s.change.watch_ms = o != NULL ? o->watch_ms : 0;
-    e->s.change.crossings = o != NULL ? o->crossings : 0;
+    e->s.change.watch_ms = e->s.change.is_unasked = 0;
     e->s.change.tries = 0;
     begin_attempt(e);
 }
@@ -215,6 +218,16 @@ static const char *name_change(struct edit *e)
     return "lifted";
 }
 
+/* Only rules in force remain the agent's. */
+static void forget_own(struct tags *s)
+{
+    const struct tag_rules own = s->own;
+    for (struct bytes rest = tag_rules_text(&own); rest.len > 0;) {
+        struct bytes rule = tag_rules_next(&rest);
+        if (!tag_rules_has(&s->active, rule)) (void)tag_rules_change(&s->own, rule, false);
+    }
+}
+
 /* The error is in e->obstacle. */
 static void call_off(struct edit *e)
 {
@@ -226,6 +239,7 @@ static void call_off(struct edit *e)
     buf_addf(&e->news, " is not %s:%.*s", verb, (int)(e->obstacle.data + e->obstacle.len - text),
              (const char *)text);
     e->s.wanted = e->s.active;
+    forget_own(&e->s);
     enter(e, PLACEMENT_IDLE);
 }
 
@@ -250,13 +264,10 @@ static void begin_step(struct edit *e)
 static void end_phase(struct plan *p, struct edit *e)
 {
     struct tags_change *c = &e->s.change;
-    if (c->phase == PLACEMENT_NOTE && c->watch_ms > 0 && tags__agent_objects(c, &e->obstacle)) {
-        call_off(e);
-    } else if (c->phase == PLACEMENT_NOTE && (c->keys > c->keys_max || c->bytes > c->bytes_max)) {
-        buf_addf(&e->obstacle,
-                 "ERR %" PRIu64 " keys of %.1f MB would move. To allow that, give FORCE (moonctl: "
-                 "--force)",
-                 c->keys, (double)c->bytes / 1e6);
+    if (c->phase == PLACEMENT_NOTE && (c->keys > c->keys_max || c->bytes > c->bytes_max)) {
+        buf_addf(&e->obstacle, "ERR %" PRIu64 " keys of %.1f MB would move%s", c->keys,
+                 (double)c->bytes / 1e6,
+                 c->is_unasked ? "" : ". To allow that, give FORCE (moonctl: --force)");
         call_off(e);
     } else if (c->phase == PLACEMENT_NOTE && divide(c)) {
         begin_step(e);
@@ -268,6 +279,7 @@ static void end_phase(struct plan *p, struct edit *e)
         const char *verb = name_change(e);
         buf_addf(&e->news, " is %s, and %" PRIu64 " keys have moved", verb, c->moved + c->keys);
         e->s.active = e->s.wanted;
+        forget_own(&e->s);
         c->moved = 0;
         enter(e, PLACEMENT_IDLE);
     } else {
@@ -278,13 +290,6 @@ static void end_phase(struct plan *p, struct edit *e)
     defs_add(
         p->edit,
         def_new(version_key, (struct bytes[]){BYTES_LIT(""), bytes_view(c, sizeof c->attempt)}, 2));
-}
-
-static void add_counts(struct tags_change *c)
-{
-    c->uses += report.uses;
-    c->direct_uses += report.direct_uses;
-    c->reads += report.reads;
 }
 
 static void take_report(struct edit *e)
@@ -303,7 +308,6 @@ static void take_report(struct edit *e)
         s->awaited = buf_bytes(&e->awaited);
         s->change.keys += report.keys;
         s->change.bytes += report.bytes;
-        add_counts(&s->change);
         buf_add_bytes(&e->ticks, s->ticks);
         if (report.tick.time != 0) buf_add(&e->ticks, &report.tick, sizeof report.tick);
         s->ticks = buf_bytes(&e->ticks);
@@ -332,6 +336,11 @@ static bool take_step(struct plan *p, struct edit *e)
     const struct slotmap *m = worker_self()->map;
     const struct tags *s = &e->s;
     if (!may_decide(worker_self(), s)) return false;
+    if (s->change.phase <= PLACEMENT_NOTE && s->change.watch_ms > 0) {
+        buf_addf(&e->obstacle, "ERR the agent waits for the end of the upgrade");
+        call_off(e);
+        return true;
+    }
     if (s->change.phase == PLACEMENT_WAITS && hindrance_of(m) != NULL) return false;
     if (s->change.phase == PLACEMENT_WAITS ||
         (s->change.phase < PLACEMENT_MOVE &&
@@ -389,17 +398,21 @@ static void plan_step(struct plan *p)
     if (changes) put(p, e);
 }
 
-static void plan_counts(struct plan *p)
+/* ---- Orders of the agent or a client. */
+
+void tags__plan_unasked(struct plan *p, const struct tags *next, struct db_slot_stats most,
+                        struct bytes news)
 {
     struct edit *e = edit_of(p);
-    if (!report.is_counted || report.uses == 0 || e->s.change.phase != PLACEMENT_NOTE ||
-        e->s.change.attempt != reported.attempt)
-        return;
-    add_counts(&e->s.change);
+    e->s.own = next->own;
+    buf_add_bytes(&e->news, news);
+    if (!tag_rules_equal(&next->goal, &e->s.active)) {
+        begin_change(e, &next->goal,
+                     &(struct tags_order){.keys_max = most.keys, .bytes_max = most.bytes});
+        e->s.change.is_unasked = 1;
+    }
     put(p, e);
 }
-
-/* ---- Orders of a client or the agent. */
 
 static bool is_carried_out(const struct tag_rules *rules)
 {
@@ -414,7 +427,7 @@ static const char *refusal_of_order(const struct tags *s, struct tag_rules *next
     if (!fits_level(rule.text, level))
         return "ERR A rule with {*} needs release 0.4 on all nodes. Finish the upgrade first";
     if (s->change.phase == PLACEMENT_IDLE) return hindrance_of(worker_self()->map);
-    return order->watch_ms > 0 || s->change.phase == PLACEMENT_MOVE || !is_carried_out(&s->active)
+    return s->change.phase == PLACEMENT_MOVE || !is_carried_out(&s->active)
                ? "TRYAGAIN Another change of the tag rules is in progress"
                : NULL;
 }
@@ -423,20 +436,26 @@ static void plan_order(struct plan *p)
 {
     struct edit *e = edit_of(p);
     struct tag_rules next = e->s.goal;
-    if (order == NULL || is_carried_out(&e->s.goal)) return;
+    if (order == NULL) return;
     struct bytes rule = rule_bytes(&order->rule);
+    bool was_own =
+        tag_rules_has(&e->s.own, rule); /* From now on the agent leaves the rule alone. */
+    (void)tag_rules_change(&e->s.own, rule, false);
+    if (is_carried_out(&e->s.goal)) {
+        if (was_own) put(p, e);
+        return;
+    }
     const char *error = refusal_of_order(&e->s, &next, p->base->level);
-    if (error == NULL && order->watch_ms > 0 &&
-        (!tags__agent_may_try(&e->s, rule) || !tag_rules_change(&e->s.tried, rule, true)))
-        error = "ERR The agent leaves this rule alone";
     if (error != NULL) {
         (void)snprintf(order->error, sizeof order->error, "%s", error);
         return;
     }
     if (!order->adds) (void)tag_rules_change(&e->s.lifted, rule, true);
-    if (order->watch_ms > 0)
-        buf_addf(&e->news, "the agent wants the tag rule %.*s: %s", (int)rule.len,
-                 (const char *)rule.data, order->reason);
+    /* The agent's rules are older, and would go before the operator's. */
+    for (struct bytes rest = tag_rules_text(&e->s.own); rest.len > 0 && order->adds;) {
+        struct bytes own = tag_rules_next(&rest);
+        if (rules_overlap(own, rule)) (void)tag_rules_change(&next, own, false);
+    }
     if (e->s.change.phase == PLACEMENT_IDLE) {
         begin_change(e, &next, order);
     } else {
@@ -488,7 +507,7 @@ static bool has_waited_enough(const struct tags *s)
 {
     bool is_hindered = hindrance_of(worker_self()->map) != NULL || awaits_silent_primary(s);
     uint64_t now_ms = catalog__now_ms();
-    if (order->watch_ms > 0 || !is_hindered)
+    if (!is_hindered)
         order->hindered_ms = 0;
     else if (order->hindered_ms == 0)
         order->hindered_ms = now_ms;
@@ -517,12 +536,6 @@ static void step_done(bool ok)
     catalog__wake_in(ok ? 0 : POLL_MS); /* A failed step is planned again. */
 }
 
-static void counts_done(bool ok)
-{
-    if (ok && report.is_counted) told_attempt = reported.attempt;
-    step_done(ok);
-}
-
 static uint32_t move_keys(struct worker *w, const struct tags *s)
 {
     const struct def *version = defs_find(catalog__wanted, version_key);
@@ -532,10 +545,9 @@ static uint32_t move_keys(struct worker *w, const struct tags *s)
                                       .active = &s->active,
                                       .wanted = &s->wanted,
                                       .ticks = s->ticks,
-                                      .watch_ms = s->change.watch_ms,
+                                      .fenced = tags__early_fence(s),
                                       .is_unasked = s->change.is_unasked != 0,
-                                      .is_awaited = awaits_me(s),
-                                      .has_told = told_attempt == s->change.attempt};
+                                      .is_awaited = awaits_me(s)};
     /* Searches and scans notice by the slot map that keys have moved. */
     if (version != NULL && w->map->rules_version < version->version) return 1;
     if (is_proposing && is_reported(s)) return POLL_MS;
@@ -545,11 +557,10 @@ static uint32_t move_keys(struct worker *w, const struct tags *s)
 
 bool tags__go_on(struct worker *w)
 {
-    static const struct change_kind of_order = {.plan = plan_order}, of_step = {.plan = plan_step},
-                                    of_counts = {.plan = plan_counts};
+    static const struct change_kind of_order = {.plan = plan_order}, of_step = {.plan = plan_step};
     if (node.stopping && order != NULL) finish_order(BYTES_LIT(STOPS_ERROR));
     const struct tags *s = tags__now();
-    tags__run_agent(s);
+    tags__watch(s);
     /* An older list or map may lack a change, or a group that is awaited. */
     if (node.stopping || node_loading() || !catalog__wanted->confirmed || w->map->unconfirmed ||
         !topo_cluster_equal(w->map->cluster_id, catalog__wanted->cluster)) {
@@ -561,11 +572,11 @@ bool tags__go_on(struct worker *w)
     if (order != NULL && order->is_proposed) follow_order(s, wait_ms == UINT32_MAX);
     bool orders = order != NULL && !order->is_proposed;
     bool changes = !tag_rules_equal(&s->active, &s->wanted);
-    if (!is_proposing && report.is_counted && told_attempt != reported.attempt)
-        is_proposing = change__begin_own(&of_counts, counts_done);
     if (!is_proposing && (orders || ((changes || !s->is_defined) && !change__is_empty(&of_step))))
         is_proposing =
             change__begin_own(orders ? &of_order : &of_step, orders ? order_done : step_done);
+    const struct change_kind *unasked = is_proposing || order != NULL ? NULL : tags__run_agent(s);
+    if (unasked != NULL) is_proposing = change__begin_own(unasked, step_done);
     if ((order != NULL || changes) && wait_ms > POLL_MS) wait_ms = POLL_MS;
     if (wait_ms != UINT32_MAX) catalog__wake_in(wait_ms);
     return !fence_is_up();

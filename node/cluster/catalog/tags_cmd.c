@@ -43,11 +43,11 @@ static void list(struct reply *r)
     struct defs *all = log__newest();
     struct tags *s = mem_alloc(MEM_CLUSTER, sizeof *s);
     tags__read(all, s);
-    reply_map(r, 13);
+    reply_map(r, 14);
     reply_rules(r, "rules", &s->active);
     reply_rules(r, "wanted", &s->goal);
     reply_awaited(r, s->awaited);
-    tags__reply_families(r, all, s);
+    tags__reply_families(r, all);
     reply_bulk_text(r, "phase");
     reply_bulk_text(r, phases[s->change.phase]);
     reply_pair_u64(r, "keys", s->change.keys);
@@ -57,6 +57,7 @@ static void list(struct reply *r)
     reply_pair_u64(r, "done-here", placement_progress(s->change.phase));
     reply_pair_u64(r, "moved", s->change.moved);
     reply_pair(r, "stored", tag_rules_text(&s->active));
+    placed__reply(r, all, s);
     mem_free(MEM_CLUSTER, s, sizeof *s);
     defs_release(all);
 }

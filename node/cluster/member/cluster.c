@@ -279,8 +279,6 @@ enum admission cluster_admit(struct conn *c, const struct request *rq, struct re
     enum route r = has_keys ? route(w, rq, &slot) : ROUTE_HERE;
     if (likely(r == ROUTE_HERE)) {
         const char *error = refused(w, c, rq);
-        if (unlikely(atomic_load_explicit(&cluster_watch.prefix, memory_order_relaxed) != 0))
-            watch_count(c, rq);
         if (likely(error == NULL)) return ADMISSION_RUN;
         reply_error(reply, error);
     } else if (awaits_confirmation(w, r)) {

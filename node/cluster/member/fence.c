@@ -6,16 +6,15 @@
 #include "node/core/cluster_hooks.h"
 #include "node/requests/dispatch/ask_held.h"
 #include "node/requests/dispatch/dispatch.h"
-#include "shard/base/crc.h"
 #include "shard/base/num.h"
 #include "shard/resp/fields.h"
 
 #define NEW_MS 10000u
 
 struct cluster_fence cluster_fence;
-struct cluster_watch cluster_watch;
 void (*cluster_take_tag_rules)(void);
 module_step *cluster_rules_loaded;
+void (*cluster_show_crowd)(struct buf *info);
 
 bool fence__moves(struct bytes key)
 {
@@ -95,32 +94,4 @@ void fence_follow_redirect(struct bytes reply, uint16_t *slot, bool *are_several
     if (fields_skip(&reply, "-MOVED ") && num_parse_u64(fields_cut(&reply, ' '), &number) &&
         number < SLOT_COUNT)
         *slot = (uint16_t)number;
-}
-
-/* ---- Counting the requests for a family */
-
-static uint64_t prefix_of(struct bytes key, size_t len)
-{
-    return key.len < len ? 0 : crc64(0, key.data, len) << 8 | len;
-}
-
-void watch_begin(struct bytes family)
-{
-    cluster_watch.uses = cluster_watch.reads = cluster_watch.direct_uses = 0;
-    cluster_watch.prefix = prefix_of(family, family.len);
-}
-
-void watch_count(const struct conn *c, const struct request *rq)
-{
-    uint64_t prefix = cluster_watch.prefix;
-    if (!request_has_key(rq) || prefix_of(rq->key.name, prefix & 0xff) != prefix ||
-        slot_has_tag(rq->key.name))
-        return;
-    /* A replica leaves its other requests to the primary, which counts them. */
-    if (!cluster_is_primary(c->worker) && (!c->session.readonly || (rq->spec->flags & CMD_WRITE)))
-        return;
-    cluster_watch.reads += (rq->spec->flags & CMD_READONLY) != 0;
-    if (!conn_is_peer(c) && !proxy_is_one_address(c) && !(c->flags & CONN_ADMIN_PORT))
-        cluster_watch.direct_uses++;
-    cluster_watch.uses++;
 }

@@ -55,19 +55,12 @@ bool fence_is_redirect(const struct slotmap *map, struct bytes reply);
  * them. */
 void fence_follow_redirect(struct bytes reply, uint16_t *slot, bool *are_several);
 
-/* Before the agent moves a family of keys, each node counts the requests that it serves for them. */
-extern struct cluster_watch {
-    _Atomic uint64_t prefix; /* The family's length and hash, or 0. */
-    _Atomic uint64_t uses, reads;
-    _Atomic uint64_t direct_uses; /* Those of cluster clients, which compute slots themselves. */
-} cluster_watch;
-void watch_begin(struct bytes family);
-void watch_count(const struct conn *c, const struct request *rq);
-
 /* node/cluster/catalog sets this function. It applies the tag rules from the Raft log, on a node that is
  * starting and has no keys yet. */
 extern void (*cluster_take_tag_rules)(void);
 /* node/cluster/placement sets this function. Worker 0 calls it once the data is loaded. */
 extern module_step *cluster_rules_loaded;
+/* It sets this one too, which adds the fields of INFO about a rule that unbalances this node. */
+extern void (*cluster_show_crowd)(struct buf *info);
 
 #endif

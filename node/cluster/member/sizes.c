@@ -4,7 +4,7 @@
 #include "node/cluster/member/cluster_priv.h"
 
 static _Atomic uint64_t asked, answered[SHARDS_MAX];
-static _Atomic uint64_t sizes[SLOT_COUNT];
+static _Atomic uint64_t sizes[SLOT_COUNT], keys[SLOT_COUNT];
 
 uint64_t sizes_ask(void)
 {
@@ -15,16 +15,30 @@ uint64_t sizes_ask(void)
     return ticket;
 }
 
+struct db_slot_stats sizes_update(struct worker *w)
+{
+    struct db_slot_stats total = {0}, stats;
+    for (uint32_t slot = 0; slot < SLOT_COUNT; slot++) {
+        if (slot_shard((uint16_t)slot, node.shards) != w->index) continue;
+        db_slot_stats(w->shard.ks, (uint16_t)slot, &stats);
+        atomic_store_explicit(&sizes[slot], stats.bytes, memory_order_relaxed);
+        atomic_store_explicit(&keys[slot], stats.keys, memory_order_relaxed);
+        total.keys += stats.keys;
+        total.bytes += stats.bytes;
+    }
+    return total;
+}
+
+struct db_slot_stats sizes_of(uint16_t slot)
+{
+    return (struct db_slot_stats){keys[slot], sizes[slot]};
+}
+
 void sizes__measure(struct worker *w)
 {
     uint64_t ticket = asked;
     if (answered[w->index] == ticket) return;
-    for (uint32_t slot = 0; slot < SLOT_COUNT; slot++) {
-        struct db_slot_stats stats;
-        if (slot_shard((uint16_t)slot, node.shards) != w->index) continue;
-        db_slot_stats(w->shard.ks, (uint16_t)slot, &stats);
-        atomic_store_explicit(&sizes[slot], stats.bytes, memory_order_relaxed);
-    }
+    (void)sizes_update(w);
     answered[w->index] = ticket;
 }
 

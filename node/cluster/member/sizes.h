@@ -9,7 +9,10 @@
  * not measured its slots since the request. */
 uint64_t sizes_ask(void);
 MUST_CHECK bool sizes_read(uint64_t ticket, uint64_t *bytes_out);
+struct db_slot_stats sizes_of(uint16_t slot); /* As it was last measured. */
 
+struct db_slot_stats
+sizes_update(struct worker *w); /* Measures its own shard, and returns the sum. */
 /* Each worker calls this when cluster_map_version has changed. */
 void sizes__measure(struct worker *w);
 

@@ -1,22 +1,27 @@
-/* node/cluster/placement/families.c: counts the requests across nodes by the family of their keys
- * (families.h). The table is small, and the least active family makes room for a new one. */
+/* node/cluster/placement/families.c: samples the requests across nodes, and counts them by the family of
+ * their keys (families.h). The table is small, and the least active family makes room for a new one. */
 #include "node/cluster/placement/families.h"
 
 #include "node/cluster/member/cluster.h"
 #include "node/requests/dispatch/dispatch.h"
 #include "shard/base/clock.h"
-#include "shard/base/crc.h"
+#include "shard/base/scope.h"
 
-#define WINDOW_REQUESTS_MIN 15u
-/* Distance makes requests few, so fewer suffice if they have taken this long together. */
-#define SLOW_REQUESTS_MIN 3u
-#define SLOW_US_MIN 1000000u
-/* A rule saves a pipeline only a round trip, so this many count as one request. */
+/* Placement saves a pipeline only a round trip, so this many count as one request. */
 #define PIPELINES_PER_REQUEST 10u
+#define PIPELINE_COMMANDS_MAX 8u
 #define POP_WEIGHT 8u
+/* A window's sample takes only so much of each kind of request, so that rare kinds are seen too. */
+#define KINDS 64u
+#define KIND_BYTES 2048u
+#define WINDOW_BYTES 12288u
 
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 static struct family families[FAMILIES_MAX];
+static struct buf windows[SAMPLE_WINDOWS + 1]; /* The first one is open. */
+static struct kind {
+    uint32_t seen, taken, bytes;
+} kinds[KINDS];
 
 /* A pop is a surer sign of a queue than a removal, which an index needs too. Removing a range is how
  * a cache or a session store prunes its index, and is no sign at all. */
@@ -30,29 +35,41 @@ static uint8_t weigh_taking(const struct cmd_spec *spec)
     return strcasestr(spec->name, "rem") != NULL && strcasestr(spec->name, "range") == NULL;
 }
 
+/* Returns the key's number in the sample, or SAMPLE_KEYS_MAX if that cannot take it. */
+static uint32_t add_key(struct family_use *use, struct bytes key)
+{
+    const struct slotmap *m = worker_self()->map;
+    struct sample *s = &use->sample;
+    uint16_t slot = slot_of_key(key);
+    for (uint32_t i = 0; i < s->keys; i++)
+        if (use->slots[i] == slot) return i;
+    if (key.len > UINT8_MAX || s->names_len + 1 + key.len > sizeof use->names ||
+        scope_of(key).len > 0)
+        return SAMPLE_KEYS_MAX;
+    use->names[s->names_len] = (uint8_t)key.len;
+    if (key.len > 0) memcpy(use->names + s->names_len + 1, key.data, key.len);
+    s->names_len = (uint16_t)(s->names_len + 1 + key.len);
+    use->slots[s->keys] = slot;
+    use->is_apart |= m->group_of[slot] != m->group_of[use->slots[0]];
+    return s->keys++;
+}
+
 void families_add_command(struct family_use *use, const struct request *rq, const uint32_t *key_at,
                           uint32_t keys)
 {
-    const struct slotmap *m = worker_self()->map;
-    if (keys > 0 && rq->spec->spread != SPREAD_SCRIPT) {
-        use->writes |= (rq->spec->flags & CMD_WRITE) != 0;
-        use->has_structure |= !(rq->spec->acl & (ACL_STRING | ACL_KEYSPACE));
-        use->takes |= weigh_taking(rq->spec);
+    const struct cmd_spec *spec = rq->spec;
+    struct sample *s = &use->sample;
+    bool is_volatile = false;
+    use->commands++;
+    if (keys == 0 || s->keys == SAMPLE_KEYS_MAX) return;
+    if (spec->spread != SPREAD_SCRIPT) {
+        s->has_structure |= !(spec->acl & (ACL_STRING | ACL_KEYSPACE));
+        s->takes |= weigh_taking(spec);
+        is_volatile = (spec->acl & ACL_STRING) ||
+                      ((spec->acl & ACL_KEYSPACE) && strcasestr(spec->name, "expire") != NULL);
     }
-    for (uint32_t i = 0; i < keys && (use->kinship.keys == 0 || use->kinship.len > 0); i++) {
-        struct bytes key = rq->argv[key_at[i]];
-        uint16_t group = m->group_of[slot_of_key(key)];
-        if (use->kinship.keys == 0) use->group = group;
-        if (use->kinship.keys < COUNT_OF(use->hashes))
-            use->hashes[use->kinship.keys] = (uint32_t)crc64(0, key.data, key.len);
-        use->is_apart |= group != use->group;
-        kinship_add(&use->kinship, key);
-    }
-}
-
-static uint64_t activity_of(const struct family *f)
-{
-    return f->name.len == 0 ? 0 : 1u + (uint64_t)f->now.requests + f->last.requests;
+    for (uint32_t i = 0; i < keys && s->keys < SAMPLE_KEYS_MAX; i++)
+        s->volatiles |= (uint32_t)is_volatile << add_key(use, rq->argv[key_at[i]]);
 }
 
 static struct family *find_or_add(const struct rule_text *name)
@@ -60,62 +77,74 @@ static struct family *find_or_add(const struct rule_text *name)
     struct family *least = families;
     for (struct family *f = families; f < families + FAMILIES_MAX; f++) {
         if (bytes_equal(family_name(f), rule_bytes(name))) return f;
-        if (activity_of(f) < activity_of(least)) least = f;
+        if (f->activity + (f->name.len > 0) < least->activity + (least->name.len > 0)) least = f;
     }
     *least = (struct family){.name = *name};
     return least;
 }
 
-/* Returns how many of the keys are recent ones, and makes the others so. */
-static uint32_t count_recent(struct family *f, const uint32_t *hashes, uint32_t count)
+/* Requests of a kind have first keys that begin with the same letters, and about as many keys. */
+static uint8_t kind_of(const struct family_use *use)
 {
-    uint32_t known = 0, before = f->newest;
-    for (uint32_t i = 0; i < count; i++) {
-        uint32_t age = 0;
-        while (age < COUNT_OF(f->recent) &&
-               f->recent[(f->newest - age) % COUNT_OF(f->recent)] != hashes[i])
-            age++;
-        if (age == COUNT_OF(f->recent))
-            f->recent[++f->newest % COUNT_OF(f->recent)] = hashes[i];
-        else /* A key that this request names twice is no more recent for that. */
-            known += age >= f->newest - before;
+    struct bytes first = sample_next_name(&(const uint8_t *){use->names});
+    uint32_t hash = (use->sample.keys > 2) + 2u * use->is_pipeline + 4u * use->sample.takes;
+    for (size_t i = 0, words = 0, word = 0; i < first.len && words < 2; i++) {
+        if (first.data[i] >= '0' && first.data[i] <= '9') break;
+        word = word * 31 + first.data[i];
+        if (!rule_is_in_word(first.data[i]) && ++words > 0) hash = hash * 31 + (uint32_t)word;
     }
-    return known;
+    return (uint8_t)(hash * 0x9e3779b1u >> 26) % KINDS;
+}
+
+static void take_sample(const struct family_use *use, struct sample s)
+{
+    struct kind *k = &kinds[s.kind];
+    k->seen++;
+    if (k->bytes >= KIND_BYTES || windows->len >= WINDOW_BYTES) return;
+    k->taken++;
+    k->bytes += (uint32_t)sizeof s + s.names_len;
+    windows->tag = MEM_CLUSTER;
+    buf_add(windows, &s, sizeof s);
+    buf_add(windows, use->names, s.names_len);
+}
+
+static void note(const struct family_use *use, uint64_t spent_us, bool has_run)
+{
+    struct kinship kinship = {.keys = 0};
+    struct sample s = use->sample;
+    for (const uint8_t *names = use->names; kinship.keys < s.keys;)
+        kinship_add(&kinship, sample_next_name(&names));
+    struct rule_text name = kinship_family(&kinship);
+    s.weight = use->is_pipeline ? 1.0f / PIPELINES_PER_REQUEST : 1;
+    s.takes = use->is_pipeline ? 0 : s.takes; /* A cache trims its index like that. */
+    s.spent_us = spent_us < UINT32_MAX ? (uint32_t)spent_us : UINT32_MAX;
+    s.kind = kind_of(use);
+    (void)pthread_mutex_lock(&lock);
+    struct family *f = name.len > 0 ? find_or_add(&name) : families + FAMILIES_MAX;
+    s.family = (uint8_t)(f - families);
+    if (name.len > 0) {
+        f->requests++;
+        f->activity++;
+        f->spent_us += spent_us;
+        f->needs_advice |= !has_run || (s.has_structure && !use->is_pipeline);
+    }
+    if (has_run) take_sample(use, s);
+    (void)pthread_mutex_unlock(&lock);
 }
 
 void families_note(const struct family_use *use, uint64_t spent_us)
 {
-    if (!use->is_apart) return;
-    struct rule_text name = kinship_family(&use->kinship);
-    uint32_t count =
-        use->kinship.keys < COUNT_OF(use->hashes) ? use->kinship.keys : COUNT_OF(use->hashes);
-    if (name.len == 0) return;
-    (void)pthread_mutex_lock(&lock);
-    struct family *f = find_or_add(&name);
-    f->requests++;
-    f->spent_us += spent_us;
-    f->now.spent_us += spent_us;
-    f->now.requests++;
-    f->now.pipelines += use->is_pipeline;
-    if (use->has_structure) {
-        uint32_t known = count_recent(f, use->hashes, count);
-        f->has_structure |= !use->is_pipeline || f->streak > 0;
-        f->now.structures++;
-        f->now.writes += use->writes;
-        f->takes += use->is_pipeline ? 0 : use->takes; /* A cache trims its index like that. */
-        f->now.repeats += known > 0;
-        f->now.whole_repeats += known == count;
-    }
-    (void)pthread_mutex_unlock(&lock);
+    if (use->is_apart) note(use, spent_us, true);
 }
 
 void families_add_to_pipeline(struct family_pipeline *p, const struct conn *c,
                               const struct request *rq, bool is_first, bool is_last)
 {
-    uint32_t keys = p->use.kinship.keys;
+    uint32_t commands = p->use.commands;
     if (c->commands == p->command) return; /* The request has had to wait, and is admitted again. */
-    bool follows = keys > 0 && keys < COUNT_OF(p->use.hashes) && c->commands == p->command + 1;
-    if (!follows && keys > 0) *p = (struct family_pipeline){.is_whole = false};
+    bool follows =
+        commands > 0 && commands < PIPELINE_COMMANDS_MAX && c->commands == p->command + 1;
+    if (!follows && commands > 0) *p = (struct family_pipeline){.is_whole = false};
     p->command = c->commands;
     if (!follows && !is_first) return;
     if (!follows) p->began_ticks = clock_ticks();
@@ -142,36 +171,41 @@ static void add_refused(struct conn *c, const struct request *rq, void *use)
 
 void families_note_refused(struct conn *c, const struct request *rq)
 {
-    struct family_use use = {.is_apart = true, .has_structure = true};
+    struct family_use use = {.commands = 0};
     add_refused(c, rq, &use);
     multi_each_of_exec(c, rq, add_refused, &use);
-    use.writes = false; /* It has written nothing, so it leads to advice and not to a rule. */
-    families_note(&use, 0);
-}
-
-const char *family_lacks(const struct family *f)
-{
-    const struct family_window *w = &f->last;
-    uint32_t weight = w->requests - w->pipelines + w->pipelines / PIPELINES_PER_REQUEST;
-    if (w->spent_us < SLOW_US_MIN ? weight < WINDOW_REQUESTS_MIN : w->requests < SLOW_REQUESTS_MIN)
-        return "it has few such requests now";
-    if (w->structures < w->requests / 2)
-        return "most of these requests use only strings, like a cache";
-    if (w->writes < w->requests / 4) return "most of these requests write nothing";
-    /* A queue has keys that most requests use. A key for each job shows that a worker is running. */
-    bool is_fixed = w->whole_repeats >= w->requests - w->requests / 5;
-    bool is_queue = w->repeats >= w->requests / 2 && f->takes > f->requests / 20;
-    return is_fixed || is_queue ? NULL : "it has ever new keys, like a data set that grows";
+    if (use.sample.keys > 0) note(&use, 0, false); /* It leads only to advice. */
 }
 
 void families_end_window(void)
 {
+    struct sample s;
     (void)pthread_mutex_lock(&lock);
-    for (struct family *f = families; f < families + FAMILIES_MAX; f++) {
-        f->last = f->now;
-        f->now = (struct family_window){.requests = 0};
-        f->streak = family_lacks(f) == NULL ? f->streak + 1 : 0;
+    for (size_t at = 0; at < windows->len; at += sizeof s + s.names_len) {
+        memcpy(&s, windows->data + at, sizeof s);
+        s.weight *= (float)kinds[s.kind].seen / (float)kinds[s.kind].taken;
+        memcpy(windows->data + at, &s, sizeof s);
     }
+    buf_free(&windows[SAMPLE_WINDOWS]);
+    memmove(windows + 1, windows, SAMPLE_WINDOWS * sizeof *windows);
+    *windows = (struct buf){.tag = MEM_CLUSTER};
+    memset(kinds, 0, sizeof kinds);
+    for (struct family *f = families; f < families + FAMILIES_MAX; f++)
+        f->activity /= 2;
+    (void)pthread_mutex_unlock(&lock);
+}
+
+void families_copy_samples(struct buf *out)
+{
+    struct sample s;
+    (void)pthread_mutex_lock(&lock);
+    for (uint8_t age = SAMPLE_WINDOWS; age-- > 0;)
+        for (struct bytes rest = buf_bytes(&windows[age + 1]), names;
+             bytes_take_into(&rest, &s, sizeof s) && bytes_take(&rest, s.names_len, &names);) {
+            s.age = age;
+            buf_add(out, &s, sizeof s);
+            buf_add_bytes(out, names);
+        }
     (void)pthread_mutex_unlock(&lock);
 }
 
@@ -185,10 +219,11 @@ uint32_t families_list(struct family out[FAMILIES_MAX])
     return count;
 }
 
-void families_start_over(struct bytes name)
+void families_judge(uint32_t family, const char *verdict, bool is_together)
 {
+    if (family == FAMILIES_MAX) return;
     (void)pthread_mutex_lock(&lock);
-    for (struct family *f = families; f < families + FAMILIES_MAX; f++)
-        if (rule_includes(name, family_name(f))) f->streak = 0;
+    families[family].verdict = verdict;
+    families[family].needs_advice &= !is_together;
     (void)pthread_mutex_unlock(&lock);
 }

@@ -1,6 +1,6 @@
-/* node/cluster/placement/families.h: what this node has seen of the families of keys (shard/base/kinship.h)
- * whose requests cross nodes. The agent (node/cluster/catalog/tags_agent.c) makes tag rules of them. Any
- * thread may call these functions. */
+/* node/cluster/placement/families.h: what this node has seen of the requests that cross nodes. It keeps a
+ * sample of them for the agent (means.h), and counts them by family (shard/base/kinship.h) for the
+ * operator. Any thread may call these functions. */
 #ifndef MOON_NODE_CLUSTER_PLACEMENT_FAMILIES_H
 #define MOON_NODE_CLUSTER_PLACEMENT_FAMILIES_H
 
@@ -8,22 +8,40 @@
 #include "shard/base/kinship.h"
 
 #define FAMILIES_MAX 64u
-/* A family is ripe after it has qualified in this many windows in a row. */
-#define FAMILY_WINDOWS 5u
+#define SAMPLE_WINDOWS 8u /* The sample reaches back so many windows. */
+#define SAMPLE_KEYS_MAX 24u
 
-struct family_use { /* The keys of one request. A zeroed struct has none. */
-    struct kinship kinship;
-    uint32_t hashes[8];
-    uint16_t group;
-    bool is_apart, writes, is_pipeline;
+struct sample {   /* One request. In a list of samples, its names follow it. */
+    float weight; /* The number of requests that it stands for. */
+    uint32_t spent_us;
+    uint32_t volatiles; /* A bit for each key that is a string or gets an expiry, as in a cache. */
+    uint16_t names_len;
+    uint8_t keys, kind;
+    uint8_t age;    /* In windows. */
+    uint8_t family; /* An index for families_judge(), or FAMILIES_MAX. */
+    uint8_t takes;  /* How surely some command takes an element as the consumer of a queue does. */
     bool has_structure; /* Some command is not one that a cache of strings would send. */
-    uint8_t takes; /* How surely some command takes an element as the consumer of a queue does. */
+};
+
+struct family_use { /* The keys of one request, one for each slot. A zeroed struct has none. */
+    struct sample sample;
+    uint32_t commands;
+    bool is_apart, is_pipeline;
+    uint16_t slots[SAMPLE_KEYS_MAX];
+    uint8_t names[640]; /* Each name follows a byte with its length. */
 };
 void families_add_command(struct family_use *use, const struct request *rq, const uint32_t *key_at,
                           uint32_t keys);
 void families_note(const struct family_use *use, uint64_t spent_us);
 /* Notes a request, which may be an EXEC, that is refused because its keys are on several nodes. */
 void families_note_refused(struct conn *c, const struct request *rq);
+
+static inline struct bytes sample_next_name(const uint8_t **names)
+{
+    struct bytes name = bytes_view(*names + 1, **names);
+    *names += 1 + name.len;
+    return name;
+}
 
 /* A client's pipeline, if that is short and only changes collections, one in each command. */
 struct family_pipeline {
@@ -45,25 +63,18 @@ void families_end_pipeline(struct family_pipeline *p); /* It is whole, and has a
 
 struct family {
     struct rule_text name;
-    uint64_t requests, spent_us, takes;
-    bool has_structure;
-    struct family_window {
-        uint64_t spent_us;
-        uint32_t requests, pipelines, structures, writes;
-        /* The requests of which some key, or every key, is a recent one. */
-        uint32_t repeats, whole_repeats;
-    } now, last;
-    uint32_t streak; /* The windows in a row in which it has qualified. */
-    uint32_t recent[64], newest;
+    uint64_t requests, spent_us;
+    uint32_t activity; /* Its requests, halved with each window. */
+    bool needs_advice;
+    const char *verdict; /* What the agent makes of it, or NULL. */
 };
 static inline struct bytes family_name(const struct family *f)
 {
     return rule_bytes(&f->name);
 }
-/* Returns why the last window did not qualify the family for a rule, or NULL. */
-const char *family_lacks(const struct family *f);
-void families_end_window(void);
 uint32_t families_list(struct family out[FAMILIES_MAX]);
-void families_start_over(struct bytes name); /* Ends the streaks of the families in this one. */
+void families_judge(uint32_t family, const char *verdict, bool is_together);
+void families_end_window(void);
+void families_copy_samples(struct buf *out); /* Those of the ended windows, oldest first. */
 
 #endif

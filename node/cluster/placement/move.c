@@ -10,7 +10,6 @@
 #include "node/data/replication/group/flow.h"
 #include "node/operator/admin/pause.h"
 #include "node/requests/dispatch/barrier.h"
-#include "shard/base/kinship.h"
 #include "shard/base/limits.h"
 #include "shard/base/log.h"
 #include "shard/journal/checkpoint.h"
@@ -44,7 +43,6 @@ static struct job {
 
 uint64_t placement_progress(enum placement_phase phase)
 {
-    if (phase == PLACEMENT_NOTE && cluster_watch.prefix != 0) return cluster_watch.uses;
     return phase >= PLACEMENT_SEND ? moving.handled : 0;
 }
 
@@ -289,9 +287,6 @@ static enum placement_outcome take_part(struct worker *w, const struct placement
     if (o->phase == PLACEMENT_SEND) return send_keys(w) ? PLACEMENT_DONE : PLACEMENT_WORKS;
     out->keys = moving.keys;
     out->bytes = moving.bytes;
-    out->uses = o->watch_ms > 0 ? cluster_watch.uses : 0;
-    out->reads = o->watch_ms > 0 ? cluster_watch.reads : 0;
-    out->direct_uses = o->watch_ms > 0 ? cluster_watch.direct_uses : 0;
     return is_paused() ? PLACEMENT_WORKS : PLACEMENT_DONE;
 }
 
@@ -499,53 +494,21 @@ static bool has_stalled(const struct placement_order *o)
            now_ms() > since_ms + STALL_MS;
 }
 
-/* Returns true while this node counts the requests for the agent's family. No phase waits for a
- * replica, so it counts for half the time, and reports twice as much. */
-static bool is_watching(const struct worker *w, const struct placement_order *o,
-                        struct placement_report *out)
-{
-    static uint64_t attempt, until_ms;
-    bool is_replica = !cluster_is_primary(w);
-    bool watches = o->phase == PLACEMENT_NOTE && o->watch_ms > 0 &&
-                   (is_replica ? !o->has_told : o->is_awaited);
-    if (watches && attempt != o->attempt) {
-        struct bytes rule = BYTES_LIT("");
-        for (struct bytes rest = tag_rules_text(o->wanted); rest.len > 0;)
-            rule = tag_rules_next(&rest);
-        attempt = o->attempt;
-        until_ms = now_ms() + (is_replica ? o->watch_ms / 2 : o->watch_ms);
-        struct rule_text prefix = rule_prefix(rule);
-        watch_begin(rule_bytes(&prefix));
-    }
-    if (watches && (now_ms() < until_ms || is_held(TASK_PHASE, o))) return true;
-    if (!watches || !is_replica) {
-        cluster_watch.prefix = 0;
-        return false;
-    }
-    out->is_counted = true;
-    out->uses = 2 * cluster_watch.uses;
-    out->reads = 2 * cluster_watch.reads;
-    out->direct_uses = cluster_watch.direct_uses; /* One look at a key must remain one. */
-    return true;
-}
-
 uint32_t placement_go_on(struct worker *w, const struct placement_order *o,
                          struct placement_report *out)
 {
     static uint64_t slice_ms;
     *out = (struct placement_report){.outcome = PLACEMENT_WORKS};
     rules_state.may_log = w->map->level >= LEVEL_0_3;
-    bool watches = is_watching(w, o, out);
     if (has_stalled(o)) {
         out->outcome = again(out, "a node made no progress");
         return POLL_MS;
     }
     if (rounds__run()) return POLL_MS;
-    if (!rounds__follow_fence(w, o->active, o->phase >= PLACEMENT_SEND ? o->wanted : o->active))
+    if (!rounds__follow_fence(w, o->active, o->phase >= PLACEMENT_SEND ? o->wanted : o->fenced))
         return SOON_MS;
     if (task_for(w, o) == TASK_NONE)
         return fence_is_up() || lacks_checkpoint(w) ? POLL_MS : UINT32_MAX;
-    if (watches && task_for(w, o) == TASK_PHASE) return POLL_MS;
     /* The other workers need time between two slices. */
     if (slice_ms == now_ms() || !barrier_begin(w)) return SOON_MS;
     run_task(w, o, out);

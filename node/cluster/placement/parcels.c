@@ -257,6 +257,14 @@ static void hear(void *unused, struct bytes reply)
     }
 }
 
+static void call(struct worker *w, uint16_t member, const struct bytes *argv, uint32_t argc)
+{
+    if (out.caller == NULL) out.caller = one_address.caller_new(w);
+    out.is_calling = true;
+    out.is_stale = false;
+    one_address.call(out.caller, w->map->nodes[member].info.id, argv, argc, CALL_MS, hear, NULL);
+}
+
 bool parcels__send(struct worker *w)
 {
     struct buf why = {.tag = MEM_CLUSTER};
@@ -277,12 +285,29 @@ bool parcels__send(struct worker *w)
     }
     const struct bytes argv[] = {BYTES_LIT("CLUSTER"), BYTES_LIT("TAGRULES"), BYTES_LIT("PARCELS"),
                                  bytes_view(&label, sizeof label), records};
-    if (out.caller == NULL) out.caller = one_address.caller_new(w);
-    out.is_calling = true;
-    out.is_stale = false;
-    one_address.call(out.caller, w->map->nodes[w->map->groups[out.called].primary].info.id, argv,
-                     COUNT_OF(argv), CALL_MS, hear, NULL);
+    call(w, w->map->groups[out.called].primary, argv, COUNT_OF(argv));
     return false;
+}
+
+/* It shares the parcels' connection, as keys and slots never move at the same time. */
+void placement_move_slots(struct worker *w, const uint16_t *slots, uint32_t count, uint16_t group)
+{
+    if (out.is_calling) return;
+    struct arena_mark mark = arena_mark(&w->args);
+    struct bytes *argv = arena_alloc(&w->args, (5 + 2 * count) * sizeof *argv), *next = argv;
+    struct topo_hex id = topo_id_hex(w->map->nodes[w->map->groups[group].primary].info.id);
+    *next++ = BYTES_LIT("CLUSTER");
+    *next++ = BYTES_LIT("MIGRATESLOTS");
+    *next++ = BYTES_LIT("SLOTSRANGE");
+    for (uint32_t i = 0; i < 2 * count; i++) {
+        char *text = arena_alloc(&w->args, 8);
+        *next++ = bytes_view(text, (size_t)snprintf(text, 8, "%u", slots[i / 2]));
+    }
+    *next++ = BYTES_LIT("NODE");
+    *next = bytes_of(id.text);
+    call(w, w->map_me, argv, 5 + 2 * count);
+    out.is_stale = true;
+    arena_rewind(&w->args, mark);
 }
 
 bool parcels__are_in_flight(void)

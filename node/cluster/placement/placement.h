@@ -36,10 +36,10 @@ struct placement_order {
     uint64_t committed; /* The number of the last one that has reached MOVE. */
     const struct tag_rules *active, *wanted;
     struct bytes ticks; /* In MOVE, each is a struct placement_tick. */
-    uint32_t watch_ms;  /* In NOTE, for how long to count the requests for the last wanted rule. */
-    bool is_unasked;    /* The agent has begun the change. */
-    bool is_awaited;    /* This node is the primary of a group that has yet to finish the phase. */
-    bool has_told;      /* This node is a replica whose counts for this attempt are in the sums. */
+    /* Before SEND, the keys wait that these rules would move. They are usually the active ones. */
+    const struct tag_rules *fenced;
+    bool is_unasked; /* The agent has begun the change. */
+    bool is_awaited; /* This node is the primary of a group that has yet to finish the phase. */
 };
 struct placement_report {
     enum placement_outcome {
@@ -48,20 +48,19 @@ struct placement_report {
         PLACEMENT_AGAIN,   /* The change needs a new attempt. */
         PLACEMENT_REFUSED, /* The change cannot be made. */
     } outcome;
-    uint64_t keys, bytes;              /* After NOTE, what this group will move. */
-    uint64_t uses, direct_uses, reads; /* After NOTE, the counts of struct cluster_watch. */
-    struct placement_tick tick;        /* After PREPARE. Its time is 0 without change capture. */
-    bool is_counted; /* In NOTE, this node is a replica, and those counts are ready. */
-    const char *why; /* For the last two outcomes, the error. */
+    uint64_t keys, bytes;       /* After NOTE, what this group will move. */
+    struct placement_tick tick; /* After PREPARE. Its time is 0 without change capture. */
+    const char *why;            /* For the last two outcomes, the error. */
 };
 /* Takes the next step. Returns after how many milliseconds to call again, or UINT32_MAX once this
  * node serves all keys by the active rules. */
 uint32_t placement_go_on(struct worker *w, const struct placement_order *order,
                          struct placement_report *out);
 extern void (*placement_wake)(void); /* Any thread calls this when a step is due. */
-/* Returns how many keys this node has sent or deleted in the phase, or in NOTE how many requests it
- * has counted for the agent. Any thread may call it. */
+/* Returns how many keys this node has sent or deleted in the phase. Any thread may call it. */
 uint64_t placement_progress(enum placement_phase phase);
+/* Asks this primary to migrate some of its slots. Only the slot map tells whether it has. */
+void placement_move_slots(struct worker *w, const uint16_t *slots, uint32_t count, uint16_t group);
 /* Stores what another primary sends with CLUSTER TAGRULES PARCELS. Any worker may call it. */
 cmd_run_conn placement_run_parcels;
 /* Outside a cluster, finishes a prepared change if `committed` has its id. All shards are paused. */

@@ -67,6 +67,12 @@ void parcels__close(void);
 bool parcels__unpack(uint64_t until_ns);
 bool parcels__drop_others(uint64_t until_ns); /* Deletes those of other attempts. */
 
+/* ---- Measuring slots (crowding.c), on every worker. */
+
+void crowding__measure(struct worker *w, int64_t now_ms);
+module_step crowding__follow_growth;
+void crowding__show(struct buf *info);
+
 static inline struct shard *shard_of_key(const struct db_key *key)
 {
     return &node.workers[slot_shard(key->slot, node.shards)]->shard;

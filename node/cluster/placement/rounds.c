@@ -42,6 +42,7 @@ static bool is_due(const struct worker *w)
 
 static void take_part(struct worker *w)
 {
+    crowding__follow_growth(w);
     if (likely(!is_due(w)) || (!node.stopping && !rounds.step(w))) return;
     rounds.done[w->index].number = rounds.number;
     if (--rounds.workers_left > 0) return;
@@ -194,6 +195,7 @@ static void after_load(struct worker *w)
 static bool init(void)
 {
     cluster_rules_loaded = after_load;
+    cluster_show_crowd = crowding__show;
     return true;
 }
 
@@ -211,5 +213,6 @@ const struct worker_module placement_module = {.on_demand = true,
                                                .has_pending_work = has_pending_work,
                                                .init = init,
                                                .go_on = take_part,
+                                               .cron = crowding__measure,
                                                .pending = is_due,
                                                .close_files = close_files};

@@ -86,7 +86,7 @@ static void show_to_agent(struct conn *c, const struct request *rq, bool is_loca
 {
     bool is_first = c->consumed == 0 && c->pends_count == 0;
     bool is_last = conn_input(c).len <= c->consumed + rq->wire_bytes;
-    bool has_begun = proxy__of(c) != NULL && proxy__of(c)->pipeline.use.kinship.keys > 0;
+    bool has_begun = proxy__of(c) != NULL && proxy__of(c)->pipeline.use.commands > 0;
     if (!has_begun && (!is_first || (is_last && is_local) || !cluster_has_other_groups(c->worker)))
         return;
     struct proxy_client *p = proxy__client(c);

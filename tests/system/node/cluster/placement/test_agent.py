@@ -1,4 +1,4 @@
-"""The agent gives tag rules to families of keys, and an import proposes them (docs/operating/tag-rules.md)."""
+"""The agent places keys whose requests cross nodes, and an import proposes tag rules (docs/operating/tag-rules.md)."""
 import contextlib
 import itertools
 import select
@@ -11,15 +11,15 @@ import pytest
 
 from moonlib.cluster import soon, start_cluster
 from moonlib.copies import ctl, done
-from moonlib.group_replication import STEADY
-from moonlib.groups import in_sync
-from moonlib.released import LEVEL_3, released_binary
+from moonlib.released import LEVEL_3, PREVIOUS, released_binary
+from moonlib.resp import ReplyError
 from moonlib.server import start_moon
+from moonlib.together import let_pass
 from system.node.cluster.placement.test_moving import await_rules, change, listed
 
 DEBUG = ["--enable-debug-command", "yes"]
 NUMBERS = itertools.count()
-WINDOWS, WINDOW_MS, REQUESTS = 5, 100, 16
+WINDOWS, WINDOW_MS, REQUESTS = 4, 100, 16
 
 
 def transaction(*commands):
@@ -46,6 +46,38 @@ def events(node):
     return "\n".join(word.decode() for row in node.call("CLUSTER", "EVENTS") for word in row if isinstance(word, bytes))
 
 
+def placed(node):
+    return [{name.decode(): value for name, value in zip(flat[::2], flat[1::2])} for flat in listed(node)["placed"]]
+
+
+def job(prefix, body=1):
+    """Adds a job with a key of its own to a queue, and takes another."""
+    return transaction(("HSET", f"{prefix}job:{next(NUMBERS)}", "body", body), *sets(prefix, "LPUSH")[1:-1], ("RPOP", f"{prefix}a"))
+
+
+def crossings(cluster, requests):
+    def commits():
+        return sum(int(node.text("INFO", "txn").split("txn_across_commits:")[1].split()[0]) for node in cluster.nodes)
+
+    before = commits()
+    with one_address(cluster.nodes[0]) as client:
+        replies = client.pipeline([*(words for _ in range(REQUESTS) for words in requests()), ("PING",)])
+    assert not any(isinstance(reply, ReplyError) for reply in replies), replies
+    return commits() - before
+
+
+def await_together(cluster, requests):
+    soon(lambda: all(e["state"] != b"being placed" for e in placed(cluster.nodes[0])) and crossings(cluster, requests) == 0)
+
+
+def is_spread(cluster, prefix):
+    with one_address(cluster.nodes[0]) as client:
+        client.call("MSET", *(word for n in range(300) for word in (f"{prefix}{n}", 1)))
+        assert client.call("EXISTS", *(f"{prefix}{n}" for n in range(300))) == 300  # It waits until each node has applied its part.
+    counts = [len(node.call("KEYS", f"{prefix}*")) for node in cluster.nodes]
+    return min(counts) > 60
+
+
 def states(node):
     return {family[0].decode(): family[3].decode() for family in listed(node)["families"]}
 
@@ -58,86 +90,149 @@ def drive(node, requests, windows=WINDOWS):
             node.call("DEBUG", "FAMILY-WINDOW", WINDOW_MS)
 
 
-@pytest.fixture(scope="module", name="shared")
-def fixture_shared():
-    with start_cluster(primaries=2, shards=2, places_keys=True, args=DEBUG) as started:
-        soon(lambda: listed(started.nodes[0])["agent"] == b"on")
+@contextlib.contextmanager
+def placing(primaries=3, *args):
+    with start_cluster(primaries=primaries, shards=2, places_keys=True, args=[*DEBUG, *args]) as started:
+        soon(lambda: all(listed(node)["agent"] == b"on" for node in started.nodes))
+        for node in started.nodes:
+            node.call("DEBUG", "FAMILY-WINDOW", WINDOW_MS)
         yield started
 
 
 @pytest.fixture(name="cluster")
-def fixture_cluster(shared):
-    front = shared.nodes[0]
-    front.call("DEBUG", "FAMILY-WINDOW", WINDOW_MS)
-    yield shared
-    front.call("DEBUG", "FAMILY-WINDOW", WINDOW_MS)
-    for node in shared.nodes:
-        node.call("DEBUG", "HOLD-RULES", "none")
-    soon(lambda: listed(front)["phase"] == b"none")
-    for rule in listed(front)["rules"]:
-        change(front, "DEL", rule)
-    await_rules(shared, [])
+def fixture_cluster():
+    with placing() as started:
+        yield started
 
 
-def test_a_queue_gets_a_rule_once_and_a_cache_or_a_data_set_none(cluster):
-    front, other = cluster.nodes
+def test_fixed_names_get_no_rule_and_a_later_request_adds_to_them(cluster):
+    front, other, _ = cluster.nodes
+    requests = [lambda: sets("shop:"), lambda: [("SUNION", *(f"seen:{name}" for name in "abcdef"))],
+                lambda: transaction(("INCR", "shop:count"), ("SADD", "shop:a", 1), ("SADD", "seen:a", 1), ("INCR", "hits"))]
+    drive(front, lambda: [*requests[0](), *requests[1]()], WINDOWS - 1)
+    soon(lambda: states(front)["shop:"] == "the agent is watching it")
+    assert placed(front) == []
+    drive(front, lambda: [*requests[0](), *requests[1]()], 1)
+    await_together(cluster, lambda: [*requests[0](), *requests[1]()])
+    let_pass(0.1, "the pause after a decision")
+    drive(other, requests[2])
+    await_together(cluster, lambda: [words for request in requests for words in request()])
+    (entry,) = placed(front)
+    assert entry.items() >= {"state": b"placed", "slots": 14, "rules": b"", "crossed-per-minute": 9600}.items()
+    assert listed(front)["rules"] == [] and is_spread(cluster, "shop:cache:")
+    assert "the agent places keys such as shop:a, in 6 slots, because 9600 requests a minute cross nodes" in events(other)
+    assert entry["node"].decode() in done("cluster", "tag-rules", "list", "-p", other.port)
+
+
+@pytest.mark.parametrize("names, rules", [
+    (["app:%s:meta", "app:%s:log"], ["app:{*}:meta", "app:{*}:log"]),
+    (["app:session:%s", "app:session:%s:messages", "unread_%s"], ["app:session:{*}:messages", "app:session:{*}", "unread_{*}"]),
+    (["s_%s", "s_%s_log"], ["s_{*}_log", "s_{*}"]),
+    (["%s", "app:inbox:%s", "x:{app:lock:%s}"], ["app:inbox:{*}", "app:lock:{*}"])])
+def test_the_keys_of_each_entity_stay_together_and_the_entities_spread(cluster, names, rules):
+    def turn():
+        entity_id = f"4f-a{next(NUMBERS) % 50}"
+        return transaction(*(("RPUSH", name % entity_id, 1) for name in names))
+
+    drive(cluster.nodes[0], turn)
+    await_rules(cluster, [rule.encode() for rule in rules])
+    assert crossings(cluster, turn) == 0 and all(node.call("DBSIZE") > 10 for node in cluster.nodes) and is_spread(cluster, "app:cache:")
+
+
+def test_a_queue_gets_the_narrowest_rule_and_a_cache_or_a_data_set_none(cluster):
+    front, other, _ = cluster.nodes
+
+    def lock():
+        return transaction(*(("EXISTS", f"app:{part}:{n}") for n in [next(NUMBERS)] for part in ("job", "lock")), ("SCARD", ""))
 
     def requests():
-        return [*transaction(*entity("mail:")[1:-1], ("RPOP", "mail:wait")), *entity("user:"), *sets("cache:", "SET"),
-                ("SUNION", *(f"read:{name}" for name in "abcdef")),
+        return [*job("app:"), *lock(), *entity("user:"), *transaction(("SET", f"page:{next(NUMBERS)}", 1), *sets("page:")[1:-1]),
                 *transaction(*entity("session:")[1:-1], ("ZREMRANGEBYSCORE", "session:ages", 0, 1))]
 
-    drive(front, requests, WINDOWS - 1)
-    assert states(front).items() >= {"mail:": "the agent is watching it", "user:": "it has ever new keys, like a data set that grows",
-                                     "cache:": "most of these requests use only strings, like a cache",
-                                     "read:": "most of these requests write nothing",
-                                     "session:": "it has ever new keys, like a data set that grows"}.items()
-    drive(front, requests, 1)
-    await_rules(cluster, [b"mail:"])
-    assert other.call("SMEMBERS", "mail:a") == [b"1"] and states(front)["mail:"] == "it has a rule"
-    soon(lambda: "the agent wants the tag rule mail:: 160 requests a second" in events(other) and "mail: is added, and" in events(other))
-    change(other, "DEL", "mail:")
-    await_rules(cluster, [])
-    drive(front, lambda: [*requests(), *sets("late:")])
-    await_rules(cluster, [b"late:"])
-    assert states(front)["mail:"] == "an operator has lifted such a rule"
-    said = ctl("doctor", "-o", "json", "-p", front.port)[1]
-    assert "are on several nodes, which took" in said and "add 'cache:" not in said
+    with one_address(front) as client:
+        client.call("MQ", "CREATE", "app:job:mq")
+    drive(front, requests)
+    await_rules(cluster, [b"app:job:", b"app:lock:"])
+    await_together(cluster, lambda: [*job("app:"), *lock()])
+    assert is_spread(cluster, "app:cache:") and len(placed(front)) == 1
+    assert {states(front)[prefix] for prefix in ("user:", "page:", "session:")} == {"it has ever other keys, like a cache or a data set that grows"}
+    change(other, "DEL", "app:job:")
+    await_rules(cluster, [b"app:lock:"])
+    drive(front, requests, 2 * WINDOWS)
+    soon(lambda: states(front)["app:"] == "an operator has lifted such a rule")
+    assert listed(front)["wanted"] == [b"app:lock:"] and "are on several nodes, which took" in ctl("doctor", "-o", "json", "-p", front.port)[1]
 
 
-def test_a_rule_leaves_out_the_keys_that_only_begin_alike(cluster):
+def test_a_rule_for_one_slot_replaces_those_for_entities_that_join_a_queue(cluster):
+    def alone():
+        return transaction(*(("HSET", f"mail:job:{n}:{part}", "f", 1) for n in [next(NUMBERS)] for part in ("state", "log")))
+
+    drive(cluster.nodes[0], alone)
+    await_rules(cluster, [b"mail:job:{*}:state", b"mail:job:{*}:log"])
+    let_pass(0.1, "the pause after a decision")
+    drive(cluster.nodes[1], lambda: transaction(*alone()[1:-1], ("RPOP", "mail:wait")))
+    await_rules(cluster, [b"mail:job:"])
+    await_together(cluster, lambda: transaction(*alone()[1:-1], ("RPOP", "mail:wait")))
+
+
+def test_pipelines_count_as_a_tenth_of_a_request(cluster):
     front = cluster.nodes[0]
-    lists, results = ["tasks", *(f"tasks\x06{n}" for n in range(6))], [f"tasks-result-{n}" for n in range(9)]
-    slots = [front.call("CLUSTER", "KEYSLOT", key) for key in (lists[0], *results)]
-    drive(front, lambda: [("LPUSH", lists[-1], 1), ("BRPOP", *lists, 0)])
-    await_rules(cluster, [rb"{tasks}\x06"])
-    assert [front.call("CLUSTER", "KEYSLOT", key) for key in (*lists[1:], *results)] == slots[:1] * 6 + slots[1:]
-    soon(lambda: r"the tag rule {tasks}\x06 is added" in events(front))
-
-
-def test_pipelines_get_a_rule_only_if_they_keep_writing_the_same_collections(cluster):
-    front = cluster.nodes[0]
-
-    def apart(prefix):
-        slots = {f"{prefix}{name}": front.call("CLUSTER", "KEYSLOT", f"{prefix}{name}") for name in "abcdef"}
-        return min(slots, key=slots.get), max(slots, key=slots.get)
-
-    (near, far), cached, (_, index), rare = (apart(prefix) for prefix in ("push:", "page:", "lru:", "rare:"))
-    fresh = (key for n in NUMBERS if front.call("CLUSTER", "KEYSLOT", key := f"lru:{n}") < 8192)
     with one_address(front) as client:
         for _ in range(WINDOWS):
-            for turn in range(10 * REQUESTS):
-                client.pipeline([("SADD", near, 1), ("LPUSH", far, 1)][::(1, -1)[turn % 2]])
-                client.pipeline([("SET", key, 1) for key in cached])
-                client.pipeline([("HSET", next(fresh), "f", 1), ("ZPOPMIN", index)])
-            client.pipeline([("SADD", key, 1) for key in rare])
+            for words in [sets("push:")[1:-1], sets("page:", "SET")[1:-1]] * 40 + [sets("rare:")[1:-1]] * 10:
+                client.pipeline(words)
             client.call("PING")
             front.call("DEBUG", "FAMILY-WINDOW", WINDOW_MS)
-    await_rules(cluster, [b"push:"])
-    found = states(front)
-    assert "page:" not in found and "ever new keys" in found["lru:"] and "few such requests" in found["rare:"]
-    assert front.call("CLUSTER", "KEYSLOT", near) == front.call("CLUSTER", "KEYSLOT", far)
-    assert not {b"lru:", b"rare:"} & {rule for rule, _ in listed(front)["suggested"]}
+    soon(lambda: [(e["key"], e["state"]) for e in placed(front)] == [(b"push:a", b"placed")])
+    assert "page:" not in states(front) and listed(front)["suggested"] == []
+
+
+@pytest.mark.parametrize("has_keys", [True, False], ids=["rule", "slots"])
+def test_what_fills_a_node_is_spread_again_and_costs_no_write(has_keys):
+    """The jobs come in one burst. The lists grow more slowly, because nothing waits while slots move."""
+    with placing(3, "--maxmemory", "24mb") as small, one_address(small.nodes[0]) as client:
+        front, request = small.nodes[0], (lambda: job("q:")) if has_keys else (lambda: sets("q:", "LPUSH"))
+        drive(front, request)
+        await_together(small, request)
+        let_pass(1.5, "the nodes begin to measure")
+        for _ in range(1 if has_keys else 60):
+            writes = [("SET", f"q:job:{next(NUMBERS)}", "x" * 60000) for _ in range(600)] if has_keys else [("LPUSH", f"q:{name}", "x" * 80000) for name in "abcdef"]
+            assert not any(isinstance(reply, ReplyError) for reply in client.pipeline(writes))
+            let_pass(0.05, "paces the load")
+        assert "they take too much of one node" in events(front)
+        drive(front, request)
+        let_pass(2, "the pause after a setback")
+        assert listed(front)["wanted"] == [] and crossings(small, request) > 0
+        client.call("FLUSHALL")
+        soon(lambda: let_pass(1, "paces the load") or drive(front, request, 1) or crossings(small, request) == 0)
+
+
+def test_a_large_key_stays_and_the_others_come_to_it():
+    with placing(3, "--maxmemory", "64mb") as small, one_address(small.nodes[0]) as client:
+        counts = [sum(client.call("CLUSTER", "KEYSLOT", f"big:{name}") * 3 // 16384 == n for name in "abcdef") for n in range(3)]
+        index = min((n for n in range(3) if counts[n] > 0), key=counts.__getitem__)
+        large = next(key for name in "abcdef" if client.call("CLUSTER", "KEYSLOT", key := f"big:{name}") * 3 // 16384 == index)
+        client.call("SADD", large, *(f"{n}" * 100000 for n in range(30)))
+        drive(small.nodes[0], lambda: sets("big:"))
+        await_together(small, lambda: sets("big:"))
+        assert small.nodes[index].call("DBSIZE") == 6
+
+
+def test_the_agent_never_lifts_what_an_operator_has_added():
+    with placing(3, "--maxmemory", "24mb") as small, one_address(small.nodes[0]) as client:
+        drive(small.nodes[0], lambda: job("q:"))
+        await_together(small, lambda: job("q:"))
+        change(small.nodes[1], "ADD", "q:job:")
+        client.pipeline([("SET", f"q:job:{next(NUMBERS)}", "x" * 60000) for _ in range(150)])
+        soon(lambda: "remove --force -- 'q:job:'" in ctl("doctor", "-p", small.nodes[0].port)[1])
+        assert listed(small.nodes[0])["wanted"] == [b"q:job:"]
+
+
+def test_an_operators_rule_replaces_the_agents_for_the_same_keys(cluster):
+    drive(cluster.nodes[0], lambda: job("q:"))
+    await_together(cluster, lambda: job("q:"))
+    change(cluster.nodes[1], "ADD", "q:")
+    await_rules(cluster, [b"q:"])
 
 
 @pytest.mark.parametrize("key, prefix, rule", [("it's;$(x)", ":", "{it's;$(x)}:"), ("--dash:", "", "--dash:"), ("byte", "\x06", r"{byte}\x06")])
@@ -151,74 +246,21 @@ def test_the_rules_that_moonctl_shows_can_be_pasted_into_a_shell(cluster, key, p
     soon(lambda: f"the tag rule {rule} is added" in done("cluster", "events", "-p", front.port))
 
 
-def test_a_worker_may_look_twice_for_each_job_that_it_takes(cluster):
-    drive(cluster.nodes[0], lambda: [*sets("polled:", "LPOP"), *sets("polled:", "LINDEX") * 2])
-    await_rules(cluster, [b"polled:"])
-
-
-@pytest.mark.parametrize("prefix, others, reason", [
-    pytest.param("large:", [("SETRANGE", f"large:{n}", 9 << 20, "x") for n in range(4)], "the family is large", marks=pytest.mark.full),
-    ("direct:", [("SADD", "direct:a", 1)] * 2, "cluster clients use its keys"),
-    ("hot:", [("SADD", "hot:a", 1)] * 2000, "its keys also get"),
-    ("shown:", [("SCARD", "shown:a")] * 500, "its keys are mostly read")], ids=lambda value: value if isinstance(value, str) else "")
-def test_the_agent_leaves_alone(cluster, prefix, others, reason):
-    front = cluster.nodes[0]
-    for node in cluster.nodes:
-        node.call("DEBUG", "HOLD-RULES", "noting")
-    drive(front, lambda: sets(prefix))
-    owner = cluster.nodes[front.call("CLUSTER", "KEYSLOT", f"{prefix}a") >= 8192]
-    with one_address(owner) as client:
-        soon(lambda: client.call("SADD", f"{prefix}a", 1) == 0 and listed(owner)["phase"] == b"noting" and listed(owner)["done-here"] > 0)
-        (owner.connection if prefix == "direct:" else client).pipeline(others)
-    for node in cluster.nodes:
-        node.call("DEBUG", "HOLD-RULES", "none")
-    soon(lambda: f"the tag rule {prefix} is" in events(front))
-    assert f"the tag rule {prefix} is not added: {reason}" in events(front)
-    await_rules(cluster, [])
-    assert "has tried it" in states(front)[prefix]
-
-
-def test_the_agent_counts_the_reads_at_replicas():
-    with start_cluster(primaries=2, shards=1, places_keys=True, args=[*DEBUG, *STEADY]) as fresh:
-        front, other = fresh.nodes
-        replica = in_sync([other, fresh.add(other)])[1]
-        fresh.settle()
-        fresh.wait_ok()
-        soon(lambda: listed(front)["agent"] == b"on")
-        front.call("DEBUG", "FAMILY-WINDOW", WINDOW_MS)
-        for prefix, reader, reason in (("shown:", one_address(replica), "its keys are mostly read"), ("direct:", replica.client(), "cluster clients use its keys")):
-            for node in fresh.nodes:
-                node.call("DEBUG", "HOLD-RULES", "noting")
-            drive(front, lambda prefix=prefix: sets(prefix))
-            read = "SCARD", next(key for n in NUMBERS if front.call("CLUSTER", "KEYSLOT", key := f"{prefix}{n}") >= 8192)
-            reader.call("READONLY")
-            soon(lambda reader=reader, read=read: reader.call(*read) == 0 and listed(replica)["done-here"] > 0)
-            reader.pipeline([read] * 250)
-            replica.call("DEBUG", "HOLD-RULES", "none")
-            soon(lambda: listed(replica)["done-here"] == 0)  # It has reported its counts.
-            for node in (front, other):
-                node.call("DEBUG", "HOLD-RULES", "none")
-            soon(lambda prefix=prefix: f"the tag rule {prefix} is" in events(front))
-            assert f"the tag rule {prefix} is not added: {reason}" in events(front)
-            await_rules(fresh, [])
-
-
 def test_a_paused_agent_places_nothing(cluster):
     front = cluster.nodes[0]
     front.call("CLUSTER", "AGENT", "SHAPE", "REPLICAS", 0)
     front.call("CLUSTER", "AGENT", "PAUSE")
-    drive(front, lambda: sets("paused:"), 1)
-    soon(lambda: states(front)["paused:"] == "the agent is paused")
-    drive(front, lambda: sets("paused:"))
-    assert states(front)["paused:"] == "the agent is paused"
+    soon(lambda: drive(front, lambda: job("paused:"), 1) or states(front)["paused:"] == "the agent is paused")
+    drive(front, lambda: job("paused:"))
+    assert placed(front) == []
     front.call("CLUSTER", "AGENT", "RESUME")
-    await_rules(cluster, [b"paused:"])
+    await_rules(cluster, [b"paused:job:"])
 
 
 @pytest.mark.full
 def test_the_clock_ends_windows_by_default():
     with start_cluster(primaries=2, places_keys=True) as fresh, one_address(fresh.nodes[0]) as client:
-        soon(lambda: client.pipeline(sets("mail:") * REQUESTS) and listed(fresh.nodes[0])["rules"] == [b"mail:"])
+        soon(lambda: client.pipeline(job("mail:")) and listed(fresh.nodes[0])["rules"] == [b"mail:job:"])
 
 
 @pytest.mark.full
@@ -236,11 +278,45 @@ def test_the_agent_is_off_in_an_upgraded_cluster_until_the_operator_says_so():
         soon(lambda: all(node.info()["feature_level"] == "5" for node in old.nodes))
         old.wait_ok()
         front.call("DEBUG", "FAMILY-WINDOW", WINDOW_MS)
-        drive(front, lambda: sets("mail:"), 2 * WINDOWS)
+        drive(front, lambda: job("mail:"), 2 * WINDOWS)
         assert [listed(node)["agent"] for node in old.nodes] == [b"off"] * 4
         assert states(front) == {"mail:": "the agent is off"} and listed(front)["wanted"] == []
         old.nodes[1].call("CONFIG", "SET", "cluster-tag-rules-agent", "yes")
-        await_rules(old, [b"mail:"])
+        await_rules(old, [b"mail:job:"])
+
+
+@pytest.mark.full
+@pytest.mark.timeout(1800)
+def test_an_upgrade_keeps_the_rules_of_an_operator_and_looks_again_at_those_of_the_agent():
+    keys = [key for prefix in ("shop:", "own:", "late:") for n in range(20) for key in (f"{prefix}{n}", f"x:{{{prefix}{n}}}")]
+    with start_cluster(primaries=3, binary=released_binary(PREVIOUS), places_keys=True, appendonly="yes", args=DEBUG) as old:
+        front = old.nodes[0]
+
+        def is_whole():
+            slots = [node.connection.pipeline([("CLUSTER", "KEYSLOT", key) for key in keys]) for node in old.nodes]
+            with one_address(front) as client:
+                return slots == slots[:1] * 3 and client.call("EXISTS", *keys) == len(keys)
+
+        soon(lambda: listed(front)["agent"] == b"on")
+        change(front, "ADD", "own:")
+        drive(front, lambda: sets("shop:"), 6)
+        await_rules(old, [b"own:", b"shop:"])
+        with one_address(front) as client:
+            client.call("MSET", *(word for key in keys for word in (key, 1)))
+        for node in old.nodes:
+            node.stop()
+            node.start(binary=None)
+            old.wait_ok()
+            if node is front:
+                assert "needs release 0.4" in front.error("CLUSTER", "TAGRULES", "ADD", "a:{*}")
+                change(front, "ADD", "late:")
+                await_rules(old, [b"own:", b"shop:", b"late:"])
+            assert is_whole()
+        soon(lambda: not front.error("CLUSTER", "UPGRADE", "FINISH"))
+        await_rules(old, [b"own:", b"late:"])
+        assert is_whole() and listed(front)["stored"] == b"own: late:"
+        soon(lambda: drive(front, lambda: sets("shop:"), 1) or crossings(old, lambda: sets("shop:")) == 0)
+        assert is_spread(old, "shop:cache:")
 
 
 @contextlib.contextmanager
