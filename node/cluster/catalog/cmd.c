@@ -135,7 +135,7 @@ static const struct cmd_spec subs[] = {
     {.name = "ROTATESECRET", .run_conn = run_rotate_secret, .arity = 2, ADMIN, .complexity = "O(1)",
      .summary = "Generates a new secret for the cluster's members. The previous one stays valid.", .syntax = ""},
     {.name = "TAGRULES", .run_conn = tags__run, .arity = -3, ADMIN, .complexity = "O(N) for ADD and DEL, N the keys of the cluster", .tips = "nondeterministic_output",
-     .summary = "Adds, removes or lists the rules that keep all keys of a prefix in one slot.", .syntax = "<ADD rule [FORCE] | DEL rule [FORCE] | LIST>"},
+     .summary = "Adds, removes or lists the rules that keep all keys of a prefix in one slot.", .syntax = "<ADD rule [FORCE | LEGACY] | DEL rule [FORCE] | LIST>"},
 };
 static const struct cmd_spec rows[] = {
     {.name = "CLUSTER", .subs = subs, .subs_count = COUNT_OF(subs)},

@@ -164,6 +164,7 @@ void crowding__show(struct buf *info)
     buf_addf(info, "tag_rule_crowded:'");
     for (size_t i = 0; i < c.rule.len; i++)
         buf_addf(info, c.rule.data[i] == '\'' ? "'\\'%c" : "%c", c.rule.data[i]);
-    buf_addf(info, "'\r\ntag_rule_crowded_keys:%" PRIu64 "\r\ntag_rule_crowded_bytes:%" PRIu64 "\r\n",
+    buf_addf(info,
+             "'\r\ntag_rule_crowded_keys:%" PRIu64 "\r\ntag_rule_crowded_bytes:%" PRIu64 "\r\n",
              c.size.keys, c.size.bytes);
 }

@@ -24,10 +24,20 @@ const COLUMNS: Column<Family>[] = [
   ["State", (family) => family.state, "wide"],
 ];
 
+type Placed = ReturnType<typeof record>;
+
+const PLACED_COLUMNS: Column<Placed>[] = [
+  ["Keys such as", (placed) => text(placed.key), "mono"],
+  ["State", (placed) => text(placed.state)],
+  ["Node", (placed) => text(placed.node)],
+  ["Crossed nodes before", (placed) => `${count(num(placed["crossed-per-minute"]))} a minute`, "right"],
+  ["Tag rules", (placed) => text(placed.rules), "mono"],
+];
+
 export function Families() {
   const lists = useNodes([["CLUSTER", "TAGRULES", "LIST"]], 2000, useChosenNode());
   return (
-    <Card title="Keys that cross nodes" span={12} hint="moonctl cluster tag-rules add PREFIX keeps them on one node">
+    <Card title="Keys that cross nodes" span={12} hint="moonctl cluster events shows what the agent has done, and why">
       <Loaded query={lists}>
         {({ answers }) => {
           const rows = answers.flatMap(({ node, value }) =>
@@ -37,7 +47,13 @@ export function Families() {
             }),
           );
           rows.sort((a, b) => b.micros - a.micros);
-          return <Table rows={rows.slice(0, SHOWN)} columns={COLUMNS} empty="No keys with a common prefix have crossed nodes" />;
+          const placed = list(record(answers[0]?.value[0]).placed).map(record);
+          return (
+            <>
+              <Table rows={rows.slice(0, SHOWN)} columns={COLUMNS} empty="No keys with a common prefix have crossed nodes" />
+              {placed.length > 0 && <Table rows={placed} columns={PLACED_COLUMNS} empty="" />}
+            </>
+          );
         }}
       </Loaded>
     </Card>
