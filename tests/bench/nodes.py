@@ -93,7 +93,7 @@ def servers(placing, is_far, rule):
 
 
 def measure(name, placing, is_far, seconds):
-    """Returns the jobs a second, the microseconds for each, and after how many seconds the agent had added the rule."""
+    """Returns the jobs a second, the microseconds for each, and after how many seconds the agent had placed the keys."""
     program, rule, finished = QUEUES[name]
     argv, folder = command(*program)
     with servers(placing, is_far, rule) as nodes, nodes[0].server.client() as client:
@@ -101,7 +101,7 @@ def measure(name, placing, is_far, seconds):
         try:
             soon(lambda: finished(client) > 0)
             began = time.monotonic()
-            while placing == "agent" and client.call("CLUSTER", "TAGRULES", "LIST")[1] != [rule.encode()] and time.monotonic() < began + 30:
+            while placing == "agent" and {entry[3] for entry in client.call("CLUSTER", "TAGRULES", "LIST")[-1]} != {b"placed"} and time.monotonic() < began + 30:
                 time.sleep(0.5)
             placed = time.monotonic() - began
             time.sleep(WARM_SECONDS)
