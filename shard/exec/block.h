@@ -95,10 +95,11 @@ void shard_end_baton(struct waiter_entry *p);
  * shard_serves_later() is true. */
 void shard_serve_waiters(struct shard *s);
 void shard_serve_kept(struct shard *s);
+void shard_retry_waiters(struct shard *s); /* See shard.may_serve. */
 static inline bool shard_serves_later(const struct shard *s)
 {
-    return unlikely(s->serving.keys != NULL) &&
-           (s->serving.due || unlock_wait_is_over(&s->serving.claims, s->shared));
+    return unlikely(s->serving.due) || (unlikely(s->serving.keys != NULL) &&
+                                        unlock_wait_is_over(&s->serving.claims, s->shared));
 }
 static inline bool shard_has_ready(const struct shard *s)
 {

@@ -1,5 +1,5 @@
 /* Serves blocked clients whose keys have become ready. This happens right after each command, on
- * the thread that holds the shard, so that no other command comes between. Four things postpone
+ * the thread that holds the shard, so that no other command comes between. Five things postpone
  * it:
  *
  *   - A key that would change is locked by another request (LOCK_CLAIM in key_locks.h).
@@ -8,6 +8,7 @@
  *     become ready together, or one has got another type: it then runs on all of them, as in Redis.
  *   - The replies to a workspace's earlier waiters of the key were large. Its neighbours get a turn.
  *   - The WAL refuses writes.
+ *   - It would change a slot that is leaving the node. The waiters behind it are served meanwhile.
  *
  * In the first three cases the key is locked until its waiters have been served. The lock belongs to
  * the key, not to a client: if one client gives up, the next takes its turn. While the WAL refuses
@@ -366,6 +367,31 @@ static enum served serve_on_all_keys(struct shard *s, struct wait_key *k, struct
     return SERVED;
 }
 
+/* The command was admitted long ago. A job is still in flight, so a slot move waits for it. */
+static bool meets_moving_slot(struct shard *s, const struct request *rq, uint16_t woken_slot)
+{
+    if (likely(s->may_serve == NULL) || !(rq->spec->flags & CMD_WRITE) ||
+        rq->spec->spread == SPREAD_JOB)
+        return false;
+    struct arena_mark mark = arena_mark(&s->scratch);
+    uint32_t count, i = 0;
+    const struct db_key *keys = keys_of(s, rq, &count);
+    while (i < count && s->may_serve(s, woken_slot, keys[i].slot))
+        i++;
+    arena_rewind(&s->scratch, mark);
+    s->serving.has_put_off |= i < count;
+    return i < count;
+}
+
+void shard_retry_waiters(struct shard *s)
+{
+    if (!s->serving.has_put_off) return;
+    s->serving.has_put_off = false;
+    s->serving.due = true;
+    for (uint32_t db = 0; db < s->databases; db++)
+        waiters_ready_db(&s->waiters, (uint8_t)db);
+}
+
 static enum served serve_next(struct shard *s, struct wait_key *k, const struct db_key *key,
                               struct waiter_entry *p, uint32_t place)
 {
@@ -375,7 +401,8 @@ static enum served serve_next(struct shard *s, struct wait_key *k, const struct 
         s->on_served(s, p, NULL);
         return SERVED;
     }
-    if (waiters_set_aside(k) > 0 && rq->spec->opcode == OP_XREADGROUP) {
+    if ((waiters_set_aside(k) > 0 && rq->spec->opcode == OP_XREADGROUP) ||
+        meets_moving_slot(s, rq, key->slot)) {
         waiters_pass(k, &p->in);
         return SERVED;
     }

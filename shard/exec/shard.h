@@ -245,8 +245,12 @@ struct shard {
         struct serving *keys;
         /* A client blocked on one of these keys has left, so the next one may be served. */
         bool due;
+        bool has_put_off; /* may_serve() has refused a waiter. */
         struct unlock_wait claims;
     } serving;
+    /* In a cluster: may a waiter that a key in `woken_slot` has woken change a key in `slot` now? If that
+     * may have changed, the node calls shard_retry_waiters(). */
+    bool (*may_serve)(const struct shard *s, uint16_t woken_slot, uint16_t slot);
     /* Called when a waiter can be served only while shard `other` is held too. The calling thread
      * must soon hold both shards and call cross_serve_kept(). */
     void (*on_kept)(struct shard *c, uint32_t other);

@@ -67,6 +67,8 @@ def contents(client, databases=16):
         held = client.pipeline([read_of(kind, key) for key, kind in zip(keys, kinds)])
         blessings = client.pipeline([("BLESS", "GET", key) for key in keys])
         for key, kind, time, value, blessing in zip(keys, kinds, times, held, blessings):
+            if kind == "string" and value is None:  # It has gone meanwhile, which a caller that waits for a change must bear.
+                continue
             entry = found[f"{db}/{text(key)}"] = {"type": kind, "expires": time, "value": shaped(kind, value)}
             if kind == "stream":
                 entry["value"] = stream(client, key)

@@ -182,7 +182,7 @@ void migration__answer_missing(struct worker *w)
 /* ---- draining requests that were admitted but have not run */
 
 /* Returns true if the connection has a request in flight. A client blocked on a key does not
- * count, because only a later request can serve it. */
+ * count, because its shard asks may_serve() before it writes. */
 static bool has_work_under_way(const struct conn *c)
 {
     const struct request *blocked = block_request(c);

@@ -182,6 +182,15 @@ static void spoil_watches(struct worker *w, const struct slotmap *before)
     if (l.any) worker_each_conn(w, spoil_watch, &l);
 }
 
+/* A slot that moves key by key serves its own keys until they leave. Another of its keys may have left already. */
+static bool may_serve(const struct shard *shard, uint16_t woken_slot, uint16_t slot)
+{
+    const struct worker *w = node.workers[shard->index];
+    return migration_is_stable(w, slot) ||
+           (slot == woken_slot &&
+            (migration_is_migrating(w, slot) || migration_is_importing(w, slot)));
+}
+
 static void iteration_begin(struct worker *w)
 {
     struct migration_worker *s = migration__of(w);
@@ -208,6 +217,8 @@ static void iteration_begin(struct worker *w)
     migration__hide_staged(w);
     migration__find_stale(w);
     report_history(w);
+    w->shard.may_serve = may_serve;
+    shard_retry_waiters(&w->shard);
     s->woken = true;
 }
 
