@@ -16,6 +16,7 @@
 #include "node/requests/dispatch/borrow.h"
 #include "node/requests/dispatch/commit_wait.h"
 #include "shard/base/log.h"
+#include "shard/base/memory/huge.h"
 #include "shard/base/num.h"
 #include "shard/exec/engines.h"
 #include "shard/journal/checkpoint.h"
@@ -440,6 +441,7 @@ static void cron(struct timer *t)
               (reactor_mono_ms(&w->shard.reactor) + 1500) / 1000 * 1000);
     if (unlikely(atomic_load_explicit(&node.cron_paused, memory_order_relaxed))) return;
     sample_ops(w, now_ms);
+    if (w->index == 0 && !node_loading()) huge_pages_start_if_useful();
     rest_mailboxes(w);
     worker_each_conn(w, cron_conn, &now_ms);
     buf_shrink(&w->part_reply, PART_REPLY_KEEP_BYTES);

@@ -12,9 +12,9 @@
  * one in 64.
  *
  * Pages are touched in order and only when blocks on them are handed out, so a class with one block
- * costs one page, however large its run. Chunks refuse huge pages: one of them would make 2 MiB
+ * costs one page, however large its run. A chunk never begins as a huge page: that would make 2 MiB
  * resident at the first block, and a page fault that first compacts memory would stall the shard.
- * With ten million keys they would save 5 % of a GET, or 15 % if the hash tables had them too.
+ * It becomes one when it is full (memory/huge.h).
  *
  * Each size class keeps a list of its runs that may have free blocks, and allocates from the head.
  * A full head is dropped from the list at the next allocation. The first free into a full run puts
@@ -41,6 +41,7 @@
 #include "shard/base/compact.h"
 #include "shard/base/mem.h"
 #include "shard/base/mem_priv.h"
+#include "shard/base/memory/huge.h"
 #include "shard/base/memory/veto.h"
 
 #define STEP_BYTES 8u
@@ -305,7 +306,7 @@ static void *map_aligned(void)
         p += before;
     }
     /* A kernel without huge pages refuses this call, which is harmless. */
-    (void)madvise(p, CHUNK_BYTES, MADV_NOHUGEPAGE);
+    if (!huge_pages_come_on_request) (void)madvise(p, CHUNK_BYTES, MADV_NOHUGEPAGE);
     return p;
 }
 

@@ -8,6 +8,7 @@
 #include "node/core/background.h"
 #include "node/operator/config/config_priv.h"
 #include "shard/base/cpu.h"
+#include "shard/base/memory/huge.h"
 
 NAMES(permit_names, {"no", DEBUG_NO}, {"local", DEBUG_LOCAL}, {"yes", DEBUG_YES});
 /* The service manager that watches the process. Under one, the process stays in the foreground. */
@@ -36,14 +37,14 @@ void config__settle_background(void)
 
 static bool disables_thp;
 
-static bool has_huge_pages_always(void)
+static bool has_huge_page_mode(const char *mode)
 {
     char modes[64];
     FILE *f = fopen("/sys/kernel/mm/transparent_hugepage/enabled", "re");
     if (f == NULL) return false;
-    bool always = fgets(modes, sizeof modes, f) != NULL && strstr(modes, "[always]") != NULL;
+    bool has = fgets(modes, sizeof modes, f) != NULL && strstr(modes, mode) != NULL;
     (void)fclose(f);
-    return always;
+    return has;
 }
 
 /* Huge pages are off until the settings are read. The heap's and the program's first ones would waste
@@ -57,14 +58,21 @@ __attribute__((no_sanitize("address", "thread"))) static void suspend_huge_pages
 static void (*const before_heap)(void)
     __attribute__((section(".preinit_array"), used)) = suspend_huge_pages;
 
+#define THP_EXCEPT_ADVISED 2ul /* PR_THP_DISABLE_EXCEPT_ADVISED of Linux 6.18. */
+
 /* A kernel that gives huge pages unasked keeps the heap's free pages resident, and takes back those
- * that were released. That uses up a container's margin. Vector indexes ask for theirs, so in the
- * mode `madvise` they stay on. */
+ * that were released. That uses up a container's margin. Those that Moon asks for stay on, if the
+ * kernel can tell them apart. */
 void config__settle_huge_pages(void)
 {
-    bool stay_off = disables_thp && has_huge_pages_always();
-    if (!stay_off && has_suspended_huge_pages) (void)prctl(PR_SET_THP_DISABLE, 0ul, 0ul, 0ul, 0ul);
-    if (stay_off && prctl(PR_SET_THP_DISABLE, 1ul, 0ul, 0ul, 0ul) != 0)
+    bool stay_off = disables_thp && has_huge_page_mode("[always]");
+    if (has_suspended_huge_pages && stay_off)
+        huge_pages_come_on_request =
+            prctl(PR_SET_THP_DISABLE, 1ul, THP_EXCEPT_ADVISED, 0ul, 0ul) == 0;
+    else if (has_suspended_huge_pages)
+        huge_pages_come_on_request =
+            prctl(PR_SET_THP_DISABLE, 0ul, 0ul, 0ul, 0ul) == 0 && has_huge_page_mode("[madvise]");
+    else if (stay_off && prctl(PR_SET_THP_DISABLE, 1ul, 0ul, 0ul, 0ul) != 0)
         config__warn(
             "cannot turn off transparent huge pages, so the process takes more memory. Set "
             "/sys/kernel/mm/transparent_hugepage/enabled to madvise");

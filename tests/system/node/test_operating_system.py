@@ -3,6 +3,7 @@ import grp
 import os
 import pathlib
 import platform
+import re
 import shutil
 import signal
 import socket
@@ -12,7 +13,7 @@ import pytest
 
 from moonlib.container import with_mocks
 from moonlib.resp import Client
-from moonlib.server import ROOT, moon_binary, start_moon, start_process
+from moonlib.server import ROOT, is_sanitized, moon_binary, start_moon, start_process
 from moonlib.service import FORBIDDEN, Notified, filtered
 from moonlib.together import let_pass, of_threads, until
 
@@ -158,13 +159,70 @@ def test_an_empty_node_uses_little():
         assert int(info(c, "memory")["used_memory"]) < 8 * MIB
 
 
+# ---- Huge pages
+
+THP = pathlib.Path("/sys/kernel/mm/transparent_hugepage/enabled")
+KERNEL = tuple(map(int, re.findall(r"\d+", platform.release())[:2]))
+PAGED_KEYS = 100_000
+
+
+def in_huge_page_mode(modes):
+    return with_mocks('mount -t tmpfs mock /sys/kernel/mm && mkdir /sys/kernel/mm/transparent_hugepage && '
+                      f'echo "$0" > {THP} && exec "$@"', modes)
+
+
+def needs_collapsing(kernel=(6, 7)):
+    if kernel > KERNEL or is_sanitized() or not THP.exists() or "[madvise]" not in THP.read_text("ascii"):
+        pytest.skip(f"it needs Linux {kernel} with huge pages in the mode madvise, and no sanitizer")
+
+
+def mapped(node, name):
+    return int(re.search(rf"{name}: +(\d+)", pathlib.Path(f"/proc/{node.pid}/smaps_rollup").read_text("ascii"))[1]) << 10
+
+
+def paged_value(i):
+    return b"%09d" % i * 50
+
+
+def fill_pages(c):
+    for first in range(0, PAGED_KEYS, 1000):
+        c.call("MSET", *(word for i in range(first, first + 1000) for word in (i, paged_value(i))))
+
+
+def split_pages():
+    return int(re.search(r"^thp_split_page (\d+)", pathlib.Path("/proc/vmstat").read_text("ascii"), re.M)[1])
+
+
 @pytest.mark.parametrize(("modes", "setting", "enabled"),
-                         [("[always] madvise never", "yes", 0), ("[always] madvise never", "no", 1), ("always [madvise] never", "yes", 1)])
+                         [("[always] madvise never", "yes", int(KERNEL >= (6, 18))),  # That kernel shows those on request as enabled.
+                          ("[always] madvise never", "no", 1), ("always [madvise] never", "yes", 1)])
 def test_huge_pages_that_come_unasked_are_turned_off(modes, setting, enabled):
-    prefix = with_mocks('mount -t tmpfs mock /sys/kernel/mm && mkdir /sys/kernel/mm/transparent_hugepage && '
-                        'echo "$0" > /sys/kernel/mm/transparent_hugepage/enabled && exec "$@"', modes)
-    with start_process(prefix=prefix, args=["--disable-thp", setting]) as node:
+    with start_process(prefix=in_huge_page_mode(modes), args=["--disable-thp", setting]) as node:
         assert f"THP_enabled:\t{enabled}" in pathlib.Path(f"/proc/{node.pid}/status").read_text("ascii")
+
+
+@pytest.mark.parametrize(("modes", "kernel"), [("always [madvise] never", (6, 7)), ("[always] madvise never", (6, 18))])
+def test_full_memory_becomes_huge_pages_and_is_given_back(modes, kernel):
+    needs_collapsing(kernel)
+    with start_process(prefix=in_huge_page_mode(modes), shards=2) as node, node.client() as c:
+        fill_pages(c)
+        small, splits = mapped(node, "Anonymous"), split_pages()
+        until(lambda: mapped(node, "AnonHugePages") >= 32 * MIB, pause=0.05)
+        assert mapped(node, "Anonymous") <= small * 1.02
+        for first in range(0, PAGED_KEYS, 4000):  # This leaves some keys in every huge page.
+            assert c.call("DEL", *range(first + 400, first + 4000)) == 3600
+        c.call("MEMORY", "PURGE")
+        assert mapped(node, "Anonymous") < small / 2
+        until(lambda: split_pages() >= splits + 10, pause=0.05)  # Otherwise the kernel would still keep them whole.
+        left = [i for i in range(PAGED_KEYS) if i % 4000 < 400]
+        assert c.call("MGET", *left) == [paged_value(i) for i in left]
+
+
+def test_a_machine_that_wants_no_huge_pages_gets_none():
+    with start_process(prefix=in_huge_page_mode("always madvise [never]")) as node, node.client() as c:
+        fill_pages(c)
+        let_pass(1.6, "the node would start the thread within a second and a half")
+        assert ["huge-pages"] not in of_threads(node.pid, "comm").values()
 
 
 def test_lcs_of_long_texts_takes_little():
