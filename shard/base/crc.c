@@ -158,16 +158,45 @@ static uint32_t crc32c_raw_table(uint32_t crc, const uint8_t *p, size_t len)
 }
 
 #ifdef __x86_64__
+/* Each instruction must wait three cycles for the one before it, so three lanes run side by side. */
+#define LANE_BYTES ((size_t)512)
+static uint32_t table_lane[4]
+                          [256]; /* The effect of each byte of a checksum after LANE_BYTES zeros. */
+
+static uint32_t past_lane(uint64_t crc)
+{
+    return table_lane[0][crc & 0xff] ^ table_lane[1][crc >> 8 & 0xff] ^
+           table_lane[2][crc >> 16 & 0xff] ^ table_lane[3][crc >> 24];
+}
+
 __attribute__((target("sse4.2"))) static uint32_t crc32c_raw_sse42(uint32_t crc, const uint8_t *p,
                                                                    size_t len)
 {
     uint64_t wide = crc;
+    for (; len >= 3 * LANE_BYTES; len -= 3 * LANE_BYTES, p += 3 * LANE_BYTES) {
+        uint64_t second = 0, third = 0;
+        for (size_t i = 0; i < LANE_BYTES; i += 8) {
+            wide = __builtin_ia32_crc32di(wide, load64(p + i));
+            second = __builtin_ia32_crc32di(second, load64(p + LANE_BYTES + i));
+            third = __builtin_ia32_crc32di(third, load64(p + 2 * LANE_BYTES + i));
+        }
+        wide = past_lane(past_lane(wide) ^ second) ^ third;
+    }
     for (; len >= 8; len -= 8, p += 8)
         wide = __builtin_ia32_crc32di(wide, load64(p));
     crc = (uint32_t)wide;
     for (; len > 0; len--, p++)
         crc = __builtin_ia32_crc32qi(crc, *p);
     return crc;
+}
+
+static void sse42_start(void)
+{
+    static const uint8_t zeros[LANE_BYTES];
+    for (uint32_t k = 0; k < 4; k++)
+        for (uint32_t i = 0; i < 256; i++)
+            table_lane[k][i] = crc32c_raw_sse42(i << 8 * k, zeros, LANE_BYTES);
+    crc32c_raw = crc32c_raw_sse42;
 }
 #elif defined(__aarch64__)
 __attribute__((target("+crc"))) static uint32_t crc32c_raw_arm(uint32_t crc, const uint8_t *p,
@@ -242,7 +271,7 @@ __attribute__((constructor(101))) static void crc_start(void)
      * compensate for that. */
     fold_factors = _mm_set_epi64x((long long)power64(8 * FOLD_BYTES - 1),
                                   (long long)power64(8 * FOLD_BYTES + 63));
-    if (__builtin_cpu_supports("sse4.2")) crc32c_raw = crc32c_raw_sse42;
+    if (__builtin_cpu_supports("sse4.2")) sse42_start();
 #elif defined(__aarch64__)
     if (getauxval(AT_HWCAP) & HWCAP_CRC32) crc32c_raw = crc32c_raw_arm;
 #endif

@@ -66,6 +66,21 @@ static void test_every_length_and_alignment_matches_bit_by_bit(void **state)
     }
 }
 
+static void test_long_inputs_match_the_tables(void **state)
+{
+    (void)state;
+    uint8_t data[5000];
+    struct rng r;
+    rng_seed(&r, 12);
+    for (size_t i = 0; i < sizeof data; i++)
+        data[i] = (uint8_t)rng_next(&r);
+    for (size_t len = 0; len < sizeof data - 8; len++) {
+        uint32_t seed = (uint32_t)rng_next(&r);
+        const uint8_t *p = data + seed % 8;
+        assert_int_equal(crc32c(seed, p, len), crc32c_table(seed, p, len));
+    }
+}
+
 static void test_parts_chain(void **state)
 {
     (void)state;
@@ -87,6 +102,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_check_values),
         cmocka_unit_test(test_every_length_and_alignment_matches_bit_by_bit),
+        cmocka_unit_test(test_long_inputs_match_the_tables),
         cmocka_unit_test(test_parts_chain),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
