@@ -1,4 +1,4 @@
-/* shard/rt/tls.c: OpenSSL between two memory BIOs. Links between nodes use no session tickets and
+/* shard/rt/tls.c: OpenSSL between its caller's buffers. Links between nodes use no session tickets and
  * no resumption: they are few and long-lived, and this way no bytes of one connection are valid in
  * another. Clients connect often and may resume. Early data is never accepted, because an attacker
  * could replay it.
@@ -13,7 +13,6 @@
 #include <limits.h>
 #include <malloc.h>
 #include <openssl/bio.h>
-#include <openssl/buffer.h>
 #include <openssl/err.h>
 #include <openssl/pem.h>
 #include <openssl/ssl.h>
@@ -29,8 +28,8 @@
 #include "shard/base/text_file.h"
 #include "shard/base/xxh3.h"
 
-#define PIECE_BYTES 16384 /* the most plaintext that a TLS record holds */
-#define KEPT_BYTES 1024u  /* An empty BIO keeps a buffer of up to this size. */
+#define PIECE_BYTES 16384       /* the most plaintext that a TLS record holds */
+#define RECORD_FRAME_BYTES 128u /* more than a record adds to its plaintext */
 #define PEM_BYTES_MAX (64u << 20)
 #define CHAIN_DEPTH_MAX 100  /* as in OpenSSL */
 #define LIST_EDGE "CRL-----" /* It ends the first and the last line of a revocation list. */
@@ -50,7 +49,10 @@ static pthread_rwlock_t replacing = PTHREAD_RWLOCK_WRITER_NONRECURSIVE_INITIALIZ
 struct tls {
     SSL *ssl;
     X509 *known;
-    BIO *in, *out; /* `ssl` owns both BIOs. */
+    struct bytes in;   /* What OpenSSL has not yet read of the bytes given to tls_receive(). */
+    struct buf *out;   /* Where it writes: the buffer given to tls_send(), or else `unsent`. */
+    struct buf unsent; /* Messages that it wrote between two calls of tls_send(). */
+    bool lacks_memory;
     int64_t bytes; /* What OpenSSL has allocated for it. */
     char why[160];
 };
@@ -76,7 +78,7 @@ static void *counted_malloc(size_t bytes, const char *file, int line)
 
 static void counted_free(void *p, const char *file, int line)
 {
-    (void)counted_realloc(p, 0, file, line);
+    if (p != NULL) (void)counted_realloc(p, 0, file, line);
 }
 
 /* OpenSSL accepts these only before its first allocation. */
@@ -738,6 +740,61 @@ void tls_context_free(struct tls_context *c)
     mem_free(MEM_RT, c, sizeof *c);
 }
 
+/* ---- A session's BIO. Memory BIOs would cost each byte a copy, and would wipe it afterwards. */
+
+static int bio_read(BIO *bio, char *to, size_t most, size_t *len_out)
+{
+    struct tls *t = BIO_get_data(bio);
+    BIO_clear_retry_flags(bio);
+    *len_out = most < t->in.len ? most : t->in.len;
+    if (*len_out == 0) {
+        BIO_set_retry_read(bio);
+        return 0;
+    }
+    memcpy(to, t->in.data, *len_out);
+    t->in = bytes_view(t->in.data + *len_out, t->in.len - *len_out);
+    return 1;
+}
+
+static int bio_write(BIO *bio, const char *from, size_t len, size_t *len_out)
+{
+    struct tls *t = BIO_get_data(bio);
+    BIO_clear_retry_flags(bio);
+    t->lacks_memory |= !buf_try_room(t->out, len);
+    if (t->lacks_memory) return 0;
+    buf_add(t->out, from, len);
+    *len_out = len;
+    return 1;
+}
+
+static long bio_control(BIO *bio, int command, long number, void *pointer)
+{
+    (void)bio, (void)number, (void)pointer;
+    return command == BIO_CTRL_FLUSH;
+}
+
+static BIO_METHOD *bio_method;
+
+static void make_bio_method(void)
+{
+    bio_method = BIO_meth_new(BIO_get_new_index() | BIO_TYPE_SOURCE_SINK, "moon");
+    if (bio_method == NULL) return;
+    (void)BIO_meth_set_read_ex(bio_method, bio_read);
+    (void)BIO_meth_set_write_ex(bio_method, bio_write);
+    (void)BIO_meth_set_ctrl(bio_method, bio_control);
+}
+
+static BIO *bio_new(struct tls *t)
+{
+    static pthread_once_t once = PTHREAD_ONCE_INIT;
+    (void)pthread_once(&once, make_bio_method);
+    BIO *bio = bio_method != NULL ? BIO_new(bio_method) : NULL;
+    if (bio == NULL) return NULL;
+    BIO_set_data(bio, t);
+    BIO_set_init(bio, 1);
+    return bio;
+}
+
 /* ---- Sessions */
 
 struct tls *tls_new(struct tls_context *c, bool server)
@@ -749,12 +806,14 @@ struct tls *tls_new(struct tls_context *c, bool server)
     t->ssl = SSL_new(server ? c->server : c->client);
     if (t->ssl != NULL && c->known != NULL && X509_up_ref(c->known) == 1) t->known = c->known;
     (void)pthread_rwlock_unlock(&replacing);
-    t->in = BIO_new(BIO_s_mem());
-    t->out = BIO_new(BIO_s_mem());
-    if (t->ssl == NULL || t->in == NULL || t->out == NULL) goto out_free;
-    (void)BIO_set_mem_eof_return(t->in, -1); /* An empty BIO means "try again", not EOF. */
-    (void)BIO_set_mem_eof_return(t->out, -1);
-    SSL_set_bio(t->ssl, t->in, t->out);
+    buf_init(&t->unsent, MEM_RT);
+    t->out = &t->unsent;
+    BIO *bio = t->ssl != NULL ? bio_new(t) : NULL;
+    if (bio == NULL) {
+        tls_free(t);
+        return NULL;
+    }
+    SSL_set_bio(t->ssl, bio, bio);
     (void)SSL_set_app_data(t->ssl, t);
     if (server)
         SSL_set_accept_state(t->ssl);
@@ -762,13 +821,6 @@ struct tls *tls_new(struct tls_context *c, bool server)
         SSL_set_connect_state(t->ssl);
     t->bytes = allocated - before;
     return t;
-out_free:
-    SSL_free(t->ssl);
-    X509_free(t->known);
-    BIO_free(t->in);
-    BIO_free(t->out);
-    mem_free(MEM_RT, t, sizeof *t);
-    return NULL;
 }
 
 bool tls_expect_name(struct tls *t, const char *name)
@@ -784,23 +836,13 @@ void tls_free(struct tls *t)
     if (t == NULL) return;
     SSL_free(t->ssl);
     X509_free(t->known);
+    buf_free(&t->unsent);
     mem_free(MEM_RT, t, sizeof *t);
 }
 
 size_t tls_bytes(const struct tls *t)
 {
-    return t != NULL ? sizeof *t + (size_t)(t->bytes > 0 ? t->bytes : 0) : 0;
-}
-
-/* A memory BIO would keep the largest buffer that it has ever needed. */
-static void shrink(BIO *bio)
-{
-    BUF_MEM *buffer = NULL;
-    if (BIO_ctrl_pending(bio) > 0 || BIO_get_mem_ptr(bio, &buffer) <= 0 ||
-        buffer->max <= KEPT_BYTES)
-        return;
-    buffer = BUF_MEM_new();
-    if (buffer != NULL) (void)BIO_set_mem_buf(bio, buffer, BIO_CLOSE);
+    return t != NULL ? sizeof *t + t->unsent.cap + (size_t)(t->bytes > 0 ? t->bytes : 0) : 0;
 }
 
 bool tls_ready(const struct tls *t)
@@ -812,6 +854,7 @@ bool tls_ready(const struct tls *t)
 static enum rc session_over(struct tls *t, int error, const char **why_out)
 {
     if (error == SSL_ERROR_ZERO_RETURN) return RC_CLOSED;
+    if (t->lacks_memory) return RC_NOMEM;
     long verdict = SSL_get_verify_result(t->ssl);
     if (verdict != X509_V_OK && !tls_ready(t))
         (void)snprintf(t->why, sizeof t->why, "certificate refused: %s",
@@ -827,10 +870,16 @@ static bool only_waits(int error)
     return error == SSL_ERROR_WANT_READ || error == SSL_ERROR_WANT_WRITE;
 }
 
+/* Clearing an empty queue would make dozens of calls for each record. */
+static void clear_errors(void)
+{
+    if (ERR_peek_error() != 0) ERR_clear_error();
+}
+
 static enum rc shake(struct tls *t, const char **why_out)
 {
     if (tls_ready(t)) return RC_OK;
-    ERR_clear_error();
+    clear_errors();
     int n = SSL_do_handshake(t->ssl);
     int error = n == 1 ? SSL_ERROR_NONE : SSL_get_error(t->ssl, n);
     return n == 1 || only_waits(error) ? RC_OK : session_over(t, error, why_out);
@@ -840,16 +889,18 @@ enum rc tls_receive(struct tls *t, struct bytes in, bool (*plain)(void *ctx, str
                     void *ctx, const char **why_out)
 {
     uint8_t piece[PIECE_BYTES / 2]; /* No stack frame of ours may exceed 16 KiB. */
-    assert(in.len <= INT32_MAX);
     int64_t before = allocated;
-    if (in.len > 0 && BIO_write(t->in, in.data, (int)in.len) != (int)in.len) return RC_NOMEM;
+    t->in = in;
     enum rc rc = shake(t, why_out);
     while (rc == RC_OK && tls_ready(t)) {
-        ERR_clear_error();
+        clear_errors();
         int n = SSL_read(t->ssl, piece, sizeof piece);
         if (n > 0) {
             t->bytes += allocated - before;
+            in = t->in;
+            t->in.len = 0;
             if (!plain(ctx, bytes_view(piece, (size_t)n))) return RC_OK;
+            t->in = in;
             before = allocated;
             continue;
         }
@@ -857,36 +908,29 @@ enum rc tls_receive(struct tls *t, struct bytes in, bool (*plain)(void *ctx, str
         if (only_waits(error)) break;
         rc = session_over(t, error, why_out);
     }
-    shrink(t->in);
+    t->in.len = 0;
     t->bytes += allocated - before;
     return rc;
-}
-
-static bool drain(struct tls *t, struct buf *out)
-{
-    size_t waits = BIO_ctrl_pending(t->out);
-    if (waits == 0) return true;
-    if (!buf_try_room(out, waits)) return false;
-    int n = BIO_read(t->out, out->data + out->len, (int)waits);
-    assert(n == (int)waits);
-    out->len += waits;
-    shrink(t->out);
-    return true;
 }
 
 enum rc tls_send(struct tls *t, struct bytes text, struct buf *out, const char **why_out)
 {
     assert(text.len <= INT32_MAX);
+    size_t frames = text.len > 0 ? (text.len / PIECE_BYTES + 1) * RECORD_FRAME_BYTES : 0;
+    if (!buf_try_room(out, t->unsent.len + text.len + frames)) return RC_NOMEM;
+    buf_add_bytes(out, buf_bytes(&t->unsent));
+    buf_free(&t->unsent);
+    t->out = out;
     int64_t before = allocated;
     enum rc rc = text.len == 0 ? shake(t, why_out) : RC_OK;
     if (text.len > 0) {
         assert(tls_ready(t));
-        ERR_clear_error();
+        clear_errors();
         int n = SSL_write(t->ssl, text.data, (int)text.len);
-        /* A write to a memory BIO is never partial, so a short count is an error. */
+        /* A write to our BIO is never partial, so a short count is an error. */
         if (n != (int)text.len) rc = session_over(t, SSL_get_error(t->ssl, n), why_out);
     }
-    if (!drain(t, out)) rc = RC_NOMEM;
+    t->out = &t->unsent;
     t->bytes += allocated - before;
     return rc;
 }
@@ -894,7 +938,7 @@ enum rc tls_send(struct tls *t, struct bytes text, struct buf *out, const char *
 void tls_end(struct tls *t)
 {
     assert(tls_ready(t));
-    ERR_clear_error();
+    clear_errors();
     (void)SSL_shutdown(t->ssl);
 }
 

@@ -75,7 +75,7 @@ MUST_CHECK bool tls_expect_name(struct tls *t, const char *name);
 void tls_free(struct tls *t); /* NULL is allowed. */
 
 /* Takes bytes from the network, and passes the plaintext to `plain` piece by piece until that
- * returns false. A piece is valid only during the call. Afterwards tls_send() may have handshake
+ * returns false, which drops the rest and so ends the session. A piece is valid only during the call. Afterwards tls_send() may have handshake
  * messages or a closing alert to send. Returns RC_CLOSED if the peer ended the session, and
  * RC_INVALID if the session failed. *why_out then has a readable cause, which is valid until the
  * next call of a tls_ function. */
