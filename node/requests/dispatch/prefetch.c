@@ -100,6 +100,27 @@ __attribute__((noinline)) static void prefetch_elements(struct keyspace *const *
         value_prefetch_overflow(record[k], hash[k]);
 }
 
+/* Strings of this size lie outside their records. The CPU fetches the rest of a longer one by itself. */
+#define LONG_STRING_BYTES 512u
+#define PREFETCHED_BYTES_MAX 1024u
+
+static bool has_long_strings(const struct conn *c)
+{
+    return c != NULL && c->in_bytes + c->out_bytes > c->commands * LONG_STRING_BYTES;
+}
+
+__attribute__((noinline)) static void prefetch_strings(struct keyspace *const *ks,
+                                                       const struct queued *q, uint32_t requests)
+{
+    for (uint32_t i = 0; i < requests; i++) {
+        const struct record *r = ks[i] != NULL ? db_peek(ks[i], &q[i].rq.key) : NULL;
+        if (r == NULL || record_type(r) != VALUE_STRING || record_is_cold(r)) continue;
+        struct bytes value = record_blob(r);
+        for (size_t at = 0; at < value.len && at < PREFETCHED_BYTES_MAX; at += 64)
+            __builtin_prefetch(value.data + at);
+    }
+}
+
 /* The slots were prefetched during parsing. This prefetches the buckets, then the records, and
  * then the records of the few keys in overflow buckets. */
 __attribute__((flatten)) void prefetch__group(struct worker *w, const struct queued *q, uint32_t n)
@@ -125,4 +146,5 @@ __attribute__((flatten)) void prefetch__group(struct worker *w, const struct que
     db_prefetch_records(bucket, hash, keys);
     if (has_scripts) prefetch_scripts(w, q, n);
     if (elements != 0) prefetch_elements(ks, q, n);
+    if (unlikely(has_long_strings(q->conn))) prefetch_strings(ks, q, n);
 }
