@@ -27,6 +27,8 @@
 #define IN_PAUSE_BYTES (4 * ITERATION_CONN_BYTES_MAX)
 #define MOVED_BYTES_MIN (256u << 10)   /* A reply of this size is not copied to `out`. */
 #define UNBOUND_INPUT_BYTES (4u << 10) /* See bind_for_input(). */
+#define CHUNK_BYTES_MAX (512u << 10)   /* It is below the least client-query-buffer-limit. */
+#define LONG_ARGUMENT_BYTES 2048u
 #define FEW_REQUESTS 4u
 #define ERR_CLOSES                                                                                 \
     "-OOM the connections of this workspace take too much memory, so this one is closed. Read "    \
@@ -432,6 +434,15 @@ static inline void copy_chunk(struct conn *c)
     c->chunk = NULL;
 }
 
+/* A large request fills receive buffers that mostly lie one behind the other, so it can run in place
+ * too. Input that a limit may have to refuse is copied, because that is where it is judged. */
+static bool continues_chunk(const struct conn *c, const uint8_t *data, size_t len)
+{
+    return c->chunk != NULL && data == c->chunk + c->chunk_len &&
+           c->chunk_len + len <= CHUNK_BYTES_MAX && c->session.authenticated &&
+           c->unread.tenant == 0 && !account_all_are_full;
+}
+
 static void on_data(struct io_stream *s, const uint8_t *data, size_t len)
 {
     struct conn *c = container_of(s, struct conn, stream);
@@ -446,6 +457,8 @@ static void on_data(struct io_stream *s, const uint8_t *data, size_t len)
     if (c->in.len == 0 && c->chunk == NULL && likely(!(c->flags & (CONN_TLS | CONN_SKIPS)))) {
         c->chunk = data;
         c->chunk_len = len;
+    } else if (continues_chunk(c, data, len)) {
+        c->chunk_len += len;
     } else {
         copy_chunk(c);
         if (c->in.len - c->in_done + len > config.client_query_buffer_limit) {
@@ -655,6 +668,19 @@ __attribute__((noinline)) static bool parse_bound_requests(struct worker *w, str
     return parse_requests(w, c, most, until, true);
 }
 
+/* Returns what the requests from `first` on count toward c's share of the iteration. If they are mostly
+ * long values in a chunk, leaving the rest to the next iteration would take as long, for the copy. */
+static uint32_t weigh(const struct worker *w, const struct conn *c, uint32_t first, size_t bytes)
+{
+    if (likely(bytes < LONG_ARGUMENT_BYTES)) return (uint32_t)bytes;
+    size_t arguments = 0;
+    for (uint32_t i = first; i < w->batch_count; i++)
+        arguments += w->batch[i].rq.argc;
+    if (c->chunk != NULL && bytes >= arguments * LONG_ARGUMENT_BYTES)
+        bytes /= CHUNK_BYTES_MAX / ITERATION_CONN_BYTES_MAX;
+    return (uint32_t)(bytes > UINT32_MAX / 2 ? UINT32_MAX / 2 : bytes);
+}
+
 static bool has_had_share(const struct conn *c)
 {
     return c->iteration_bytes >= ITERATION_CONN_BYTES_MAX ||
@@ -678,8 +704,7 @@ __attribute__((flatten)) bool conn__fill(struct worker *w, struct conn *c)
     bool done =
         few | (unlikely(c->flags & CONN_ONLY_BOUND) ? parse_bound_requests(w, c, most, until)
                                                     : parse_requests(w, c, most, until, false));
-    size_t bytes = c->parsed - from;
-    c->iteration_bytes += (uint32_t)(bytes > UINT32_MAX / 2 ? UINT32_MAX / 2 : bytes);
+    c->iteration_bytes += weigh(w, c, first, c->parsed - from);
     c->iteration_commands += w->batch_count - first;
     return done || has_had_share(c);
 }
@@ -741,11 +766,12 @@ void conn__settle(struct conn *c)
     } else if (c->consumed > 0) {
         consume(c);
     }
+    if (c->in.len == 0 && conn__is_too_large_to_keep(c, &c->in, FREE_SLICE_BYTES) &&
+        !conn__is_worth_keeping(c, &c->in, c->consumed))
+        buf_shrink(&c->in, 0);
     c->parsed = c->consumed = 0;
     c->waits &= ~(uint32_t)WAIT_TURN;
     c->iteration_bytes = c->iteration_commands = 0;
-    if (c->in.len == 0 && conn__is_too_large_to_keep(c, &c->in, FREE_SLICE_BYTES))
-        buf_shrink(&c->in, 0);
     if (c->in.len > 0) bind_for_input(c);
     if (unlikely(c->owes_input)) charge_input(c);
 }

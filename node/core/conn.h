@@ -336,7 +336,7 @@ void conn__hear_end(struct conn *c);
 void conn__ready(struct conn *c); /* Queues c for parsing, unless it is paused or closing. */
 /* Queues c's output to be sent at the end of the loop iteration. */
 void conn__dirty(struct conn *c);
-/* Parses requests of c into the batch. Returns false if the batch filled up first. */
+/* Parses requests of c into the batch. Returns false if c has more for the next batch. */
 bool conn__fill(struct worker *w, struct conn *c);
 /* Ends the loop iteration for c ("settles" c). Unconsumed input is copied to c->in, because the
  * receive buffer is about to be reused. */

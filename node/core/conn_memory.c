@@ -11,6 +11,7 @@
 #include <sys/resource.h>
 #include <unistd.h>
 
+#include "node/core/conn_priv.h"
 #include "node/core/worker.h"
 #include "shard/base/cgroup.h"
 #include "shard/base/limits.h"
@@ -140,6 +141,19 @@ bool conn__memory_is_short(const struct conn *c)
     int64_t now_ms = reactor_now_ms(&c->worker->shard.reactor);
     return c->is_over_budget ||
            mem_live_bytes(MEM_CONN) > process_memory_bytes(now_ms) / CONNS_SHARE;
+}
+
+#define BULK_BYTES_MIN (8u << 10)
+#define KEPT_BYTES_MAX (1u << 20)
+#define KEPT_PART 8u /* All clients together could keep this part of the free memory. */
+
+/* The heap returns large free areas to the kernel at once, so each pipeline would fault its buffers in again. */
+bool conn__is_worth_keeping(const struct conn *c, const struct buf *b, size_t bytes)
+{
+    uint64_t clients = atomic_load_explicit(&node.clients, memory_order_relaxed);
+    return bytes >= BULK_BYTES_MIN && c->unread.tenant == 0 && !conn_is_peer(c) &&
+           !conn__is_too_large_to_keep(c, b, KEPT_BYTES_MAX) &&
+           headroom_lately() > (int64_t)(clients * 2 * KEPT_BYTES_MAX * KEPT_PART);
 }
 
 void conn_pace_early(struct conn *c)

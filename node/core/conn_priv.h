@@ -24,6 +24,9 @@ static inline bool conn__is_too_large_to_keep(const struct conn *c, const struct
             !account_has_spare(c->unread.tenant));
 }
 
+/* True if c may keep such a buffer after all, because it has just moved `bytes` and will probably do so again. */
+bool conn__is_worth_keeping(const struct conn *c, const struct buf *b, size_t bytes);
+
 /* Handles a failed socket. A client that closes without reading causes that with the first reply,
  * while its later requests may still be waiting. Returns false if c is closed. */
 bool conn__outlasts_socket(struct conn *c);

@@ -75,13 +75,18 @@ static void send(struct conn *c, size_t bytes)
     io_stream_send(c->io, &c->stream, c->sending.data, c->sending.len);
 }
 
+static void swap_output(struct conn *c)
+{
+    struct buf swap = c->sending;
+    c->sending = c->out;
+    c->out = swap;
+}
+
 static void send_prefix(struct conn *c, size_t len)
 {
     c->sending.len = 0;
     if (len == c->out.len) {
-        struct buf swap = c->sending;
-        c->sending = c->out;
-        c->out = swap;
+        swap_output(c);
     } else {
         conn__add(c, &c->sending, c->out.data, len);
         buf_consume(&c->out, len);
@@ -157,6 +162,13 @@ void conn_flush(struct conn *c)
     }
 }
 
+/* A connection keeps at most one large buffer, for its next replies. */
+static void drop_sending(struct conn *c, size_t sent)
+{
+    if (c->out.len == 0 && conn__is_worth_keeping(c, &c->sending, sent)) swap_output(c);
+    buf_free(&c->sending);
+}
+
 void conn__on_sent(struct io_stream *s, int32_t err)
 {
     struct conn *c = container_of(s, struct conn, stream);
@@ -165,11 +177,12 @@ void conn__on_sent(struct io_stream *s, int32_t err)
         if (err == 0 && secure_go_on(c)) return;
         secure_end_send(c);
     }
+    size_t sent = c->sending.len;
     c->sending.len = 0;
     if (err != 0 && !conn__outlasts_socket(c)) return;
     c->active_ms = reactor_now_ms(&c->worker->shard.reactor);
     if (unlikely(c->on_sent != NULL)) c->on_sent(c);
-    if (conn__is_too_large_to_keep(c, &c->sending, OUT_RESUME_BYTES)) buf_shrink(&c->sending, 0);
+    if (conn__is_too_large_to_keep(c, &c->sending, OUT_RESUME_BYTES)) drop_sending(c, sent);
     if (unlikely(c->unread.tenant != 0) && c->out.len == 0 &&
         conn__is_too_large_to_keep(c, &c->out, SIZE_MAX))
         buf_shrink(&c->out, 0);

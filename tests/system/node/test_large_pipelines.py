@@ -1,4 +1,5 @@
 """Most client libraries write a whole pipeline before they read the first reply. The node must keep reading and buffer the replies."""
+import random
 import re
 import resource
 import socket
@@ -168,3 +169,38 @@ def test_of_little_memory_those_who_do_not_read_get_no_more_than_a_share(shards)
         with ThreadPoolExecutor() as pool:
             for reader in [pool.submit(read_all, s, bulk(value), count) for s in socks]:
                 reader.result(60)
+
+
+# ---- Large values, which run from the receive buffers if those lie one behind the other
+
+@pytest.mark.parametrize("io", ["epoll", None])
+def test_large_values_of_many_clients_stay_apart(io, tmp_path):
+    """The buffers are reused in every iteration, also while a request waits for another shard."""
+    def work(node, client):
+        draw, values = random.Random(client), {}
+        with node.client() as c:
+            for _ in range(12):
+                size = draw.choice((3000, 16_384 - 40, 16_384, 70_000, 262_144, 600_000))
+                requests, replies = [], []
+                for _ in range(min(16, 1_300_000 // size)):
+                    key, value = f"{client}:{draw.randrange(6)}", draw.randbytes(size + draw.randrange(2))
+                    requests += [("GET", key), ("SET", key, value)]
+                    replies += [values.get(key), b"OK"]
+                    values[key] = value
+                assert c.pipeline(requests) == replies
+        return values
+
+    with start_moon(shards=2, io=io, appendonly="yes", folder=tmp_path) as node, ThreadPoolExecutor(4) as pool:
+        stored = {key: value for values in pool.map(work, [node] * 4, range(4)) for key, value in values.items()}
+    with start_moon(shards=2, io=io, appendonly="yes", folder=tmp_path) as node, node.client() as c:
+        assert c.pipeline([("GET", key) for key in stored]) == [*stored.values()]
+
+
+def test_an_unread_reply_keeps_the_value_that_was_read(node):
+    old, new = b"o" * 262_144, b"n" * 262_144
+    with node.client() as c:
+        c.call("SET", "k", old)
+        reader = write_all(node, encode(["GET", "k"]) * 32 + encode(["SET", "read", "1"]))
+        until(lambda: c.call("EXISTS", "read"))
+        assert c.pipeline([("SET", "k", new), ("SETRANGE", "k", 0, "x"), ("DEL", "k")]) == [b"OK", len(new), 1]
+        read_all(reader, bulk(old) * 32 + b"+OK\r\n")
