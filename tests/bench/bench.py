@@ -12,9 +12,11 @@ Exit 1 if a row could not be measured, with --check also if a target was missed.
 README.md explains the columns. The figures of the manual come from page.py.
 """
 import argparse
+import csv
 import json
 import os
 import resource
+import shutil
 import socket
 import subprocess
 import sys
@@ -23,11 +25,12 @@ import time
 sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
 import report  # noqa: E402
 from rows import DATASETS, GROUPS, KEYS, MEMORY_ROWS, PERSISTENCE, ROWS  # noqa: E402
-from servers import Failed, Server, binaries, find_references, version_of  # noqa: E402
+from servers import Failed, Server, binaries, find_references, version_of, wait_until_idle  # noqa: E402
 from stats import median  # noqa: E402
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 SETTLE_SECONDS = 0.2  # This gives background freeing and rehashing time to finish.
+TLS_BYTES_A_SECOND = 2e9  # A run with TLS has a number of requests instead of a duration.
 
 
 def parse_options(args=None):
@@ -87,7 +90,7 @@ class Bench:
 
     def start_pair(self, row):
         """Starts the servers for a benchmark row, or reuses the running ones if only the data set differs."""
-        key = (row.persistence, row.shards)
+        key = (row.persistence, row.shards, row.tls)
         if key != self.key:
             self.stop()
             arguments = PERSISTENCE[row.persistence]
@@ -95,6 +98,8 @@ class Bench:
             same = row.shards == (1, 1)
             self.servers += self.reference_servers(arguments) if same else [self.moon_server("moon-1", row.shards[1], arguments)]
             for server in self.servers:
+                if row.tls:
+                    server.offer_tls()
                 server.start()
             self.key, self.data = key, "none"
         if self.data != row.data:
@@ -103,7 +108,7 @@ class Bench:
                 server.empty()
                 for load in DATASETS[row.data]:
                     self.generate(server, self.scaled(load), ["-c", "50"])
-            time.sleep(SETTLE_SECONDS)
+            wait_until_idle(self.servers)
             self.data = row.data
 
     def scaled(self, load):
@@ -137,12 +142,29 @@ class Bench:
                 return run
         raise Failed(f"{server.side} answered nothing within a run: raise --seconds")
 
+    def tls_run(self, server, row):
+        """moonctl bench has no TLS, so redis-benchmark sends these requests. It names keys in the same way."""
+        flags = dict(zip(row.load[::2], row.load[1::2], strict=True))
+        count = int(self.options.seconds * TLS_BYTES_A_SECOND / int(flags["-z"]))
+        beside = os.path.dirname(shutil.which(self.servers[-1].program()[0]))
+        generator = shutil.which("redis-benchmark", path=beside) or "redis-benchmark"
+        before_us = server.cpu_us()
+        done = subprocess.run(["taskset", "-c", str(self.cores[1]), generator, "--tls", "--insecure", "-p", str(server.tls_port), "--csv", "-n", str(count),
+                               "-c", str(self.options.conns), "-P", str(row.pipeline), "-t", flags["-t"], "-d", flags["-z"], "-r", flags["-r"]],
+                              capture_output=True, text=True, check=False, timeout=600)
+        if done.returncode != 0:
+            raise Failed(f"{server.side}: {done.stderr.strip()}")
+        return {"server": {"cpu_us_per_request": (server.cpu_us() - before_us) / count},
+                "ops_per_s": float(next(csv.DictReader(done.stdout.splitlines()))["rps"])}
+
     def half_rate(self, row):
         """Returns half of the second server's maximum throughput."""
         full = self.generate(self.servers[1], row.load, ["-c", str(self.options.conns), "-P", str(row.pipeline), "-d", "1"])
         return int(full["ops_per_s"] / 2)
 
     def run_side(self, server, row, rate):
+        if row.tls:
+            return self.tls_run(server, row)
         options = self.options
         count = options.keys * 2
         for words in row.before:

@@ -4,7 +4,7 @@
     tests/bench/page.py --redis CMD --valkey CMD --stack CMD --falkordb CMD --twemproxy CMD --corpus FOLDER
 
 Each CMD is a command line that starts that server in the foreground; the server's flags are appended to it. It needs two
-idle CPUs, redis-cli, and about eleven minutes. --only prints some tables, or with --write replaces them. --tiny writes nothing into the tree.
+idle CPUs, redis-cli, 16 GB and about twenty minutes. --only prints some tables, or with --write replaces them. --tiny writes nothing into the tree.
 """
 import argparse
 import contextlib
@@ -31,20 +31,22 @@ from figures import Comparison, fill, number, table
 from moonlib.server import free_port
 from report import cpu, cpu_model
 from rows import MEMORY_ROWS, PERSISTENCE, ROWS, Row
-from servers import Failed, Server, Twemproxy
+from servers import Failed, Server, Twemproxy, wait_until_idle
 
 ROOT = pathlib.Path(bench.ROOT)
 PAGE, README, CHARTS = "docs/reference/benchmarks.md", "README.md", "docs/reference/benchmarks"
 NEEDS = {"redis": "Redis", "valkey": "Valkey", "stack": "Redis with RediSearch, RedisJSON, RedisBloom and RedisTimeSeries",
          "falkordb": "Redis with FalkorDB", "twemproxy": "twemproxy (nutcracker)", "corpus": "the corpus for search (see search.py)"}
 KEY_ROWS = {  # This maps a row of rows.py to its name on the page.
-    "GET p1": "GET, no pipeline", "GET p16": "GET", "SET p1": "SET, no pipeline", "SET p16": "SET", "MSET 10 p16": "MSET of 10 keys",
-    "GET 1 KiB p16": "GET of 1 KiB", "SET 1 KiB p16": "SET of 1 KiB", "INCR p16": "INCR", "HSET p16": "HSET", "HGET p16": "HGET",
-    "SADD p16": "SADD", "ZADD 1 M members p16": "ZADD", "ZRANGE 10 p16": "ZRANGE of 10 members", "LPUSH p16": "LPUSH", "XADD p16": "XADD",
-    "SETBIT p16": "SETBIT", "PFADD p16": "PFADD", "EVAL trivial p16": "EVAL of a trivial script",
-    "SET everysec p1": "SET, everysec, no pipeline", "SET everysec p16": "SET, everysec",
+    "GET p1": "GET, no pipeline", "GET p16": "GET", "GET p64": "GET, pipelines of 64",
+    "SET p1": "SET, no pipeline", "SET p16": "SET", "SET p64": "SET, pipelines of 64", "MSET 10 p16": "MSET of 10 keys",
+    "INCR p16": "INCR", "HSET p16": "HSET", "HGET p16": "HGET", "SADD p16": "SADD", "ZADD 1 M members p16": "ZADD",
+    "ZRANGE 10 p16": "ZRANGE of 10", "LPUSH p16": "LPUSH", "XADD p16": "XADD", "SETBIT p16": "SETBIT", "PFADD p16": "PFADD",
+    "EVAL trivial p16": "EVAL `return 1`", "SET everysec p1": "SET, everysec, no pipeline", "SET everysec p16": "SET, everysec",
     "SET always p1": "SET, always, no pipeline", "SET always p16": "SET, always",
 }
+VALUE_ROWS = {row.name: re.sub(r" p\d+$", "", row.name).replace("KiB ", "KiB, ") for row in ROWS if " KiB " in row.name}
+MANY_KEYS = 40  # So many times the usual number.
 DEFAULT_ROWS = [Row("GET, no pipeline", ["-t", "get"], 1), Row("GET", ["-t", "get"], 16), Row("SET, no pipeline", ["-t", "set"], 1),
                 Row("SET", ["-t", "set"], 16), Row("MSET of 10 keys", ["-t", "mset"], 16),
                 Row("EVAL on two keys", ["EVAL", "redis.call('INCR', KEYS[1]) return redis.call('INCR', KEYS[2])", "2", "a__rand__", "b__rand__"], 16)]
@@ -69,7 +71,7 @@ MODULE_KEYS = "5000"
 
 @dataclasses.dataclass
 class Sizes:
-    rounds: int = 3
+    rounds: int = 5
     seconds: float = 0.25
     keys: int = 1_000_000
     texts: int = 60_000
@@ -145,6 +147,10 @@ class Run:
     def load_keys(self, server):
         self.bench.generate(server, ["-t", "load", "-P", "64"], [])
 
+    def installed(self, arguments):
+        programs = {"moon": [self.bench.moon, "--admin-port", "0"], **{name: self.programs[name] for name in CORE}}
+        return [Server(name, program, f"{ROOT}/build/bench/{name}", os.sched_getaffinity(0), arguments) for name, program in programs.items()]
+
     def defaults(self):
         """Nothing is pinned. The peers get a log, because Moon has one."""
         def run(server, row):
@@ -156,29 +162,43 @@ class Run:
             return (server.cpu_us() + server.children_us() - before_us) / max(test["requests"], 1), test["ops_per_s"]
 
         result = Comparison("CPU per command in µs, or bytes", ("Moon", "Redis", "Valkey"), ("Thousands a second: Moon", "Redis", "Valkey"))
-        programs = {"moon": [self.bench.moon, "--admin-port", "0"], **{name: [*self.programs[name], "--appendonly", "yes"] for name in CORE}}
-        with self.running(*(Server(name, program, f"{ROOT}/build/bench/{name}", os.sched_getaffinity(0), []) for name, program in programs.items())) as servers:
+        with self.running(*self.installed(["--appendonly", "yes"])) as servers:
             key_bytes = []
             for server in servers:
                 empty = server.rss_bytes()
                 self.load_keys(server)
                 key_bytes.append((server.rss_bytes() - empty) / self.sizes.keys)
+            wait_until_idle(servers)
             for row in DEFAULT_ROWS:
                 medians = [[*map(statistics.median, zip(*runs, strict=True))] for runs in self.in_turns(servers, lambda server, row=row: run(server, row))]
                 costs, self.rates[row.name] = zip(*medians, strict=True)
                 result.add(row.name, costs, *(number(rate / 1000) for rate in self.rates[row.name]))
         result.add(KEY_BYTES, key_bytes)
+        result.add(f"GET among {MANY_KEYS} million keys, no log", self.among_many_keys())
         return result
 
+    def among_many_keys(self):
+        """Rewrites of a log would fall into the measurement. The three servers take 16 GB."""
+        keys = ["-r", str(MANY_KEYS * self.sizes.keys)]
+        with self.running(*self.installed(PERSISTENCE["off"])) as servers:
+            for server in servers:
+                self.bench.generate(server, ["-t", "load", "-P", "64"], keys)
+            wait_until_idle(servers)
+            return self.cpu_costs(servers, ["-t", "get"], ["-P", "16", *keys])
+
     def keys(self):
-        result = Comparison("CPU per command, µs", ("Moon", "Redis", "Valkey"), ("Thousands a second: Moon", "Redis", "Valkey"))
+        return self.pinned(KEY_ROWS)
+
+    def values(self):
+        return self.pinned(VALUE_ROWS)
+
+    def pinned(self, titles):
+        result = Comparison("CPU per command, µs", ("Moon", "Redis", "Valkey"))
         try:
-            for name, title in KEY_ROWS.items():
+            for name, title in titles.items():
                 row = dataclasses.replace(next(row for row in ROWS if row.name == name), requests=False)
                 rounds = self.bench.rounds_of(row)
-                runs = [[runs[server] for runs in rounds] for server in self.bench.servers]
-                rates = [statistics.median(run["ops_per_s"] for run in some) for some in runs]
-                result.add(title, [statistics.median(map(cpu, some)) for some in runs], *(number(rate / 1000) for rate in rates))
+                result.add(title, [statistics.median(cpu(runs[server]) for runs in rounds) for server in self.bench.servers])
         finally:
             self.bench.stop()
         return result
@@ -196,6 +216,7 @@ class Run:
         with self.running(*map(self.server, ("moon", "redis", "valkey"))) as servers:
             for server in servers:
                 self.load_keys(server)
+            wait_until_idle(servers)
             for name, measure in (("GET", lambda server: self.bench.answered_run(server, ["-t", "get"], steady)), ("SET just after BGSAVE", while_saving)):
                 runs = self.in_turns(servers, measure)
                 for quantile in ("p50", "p99"):
@@ -364,6 +385,7 @@ CORE = ("redis", "valkey")
 SECTIONS = {  # This maps each method of Run to what it needs, and to the title of its chart.
     "defaults": (CORE, None),
     "keys": (CORE, "CPU per command: Moon divided by the better of Redis and Valkey"),
+    "values": (CORE, None),
     "latency": (CORE, None),
     "memory": (CORE, "Memory per item: Moon divided by the better of Redis and Valkey"),
     "recovery": (CORE, None),

@@ -74,6 +74,8 @@ def columns(result):
     cells = [f"{result.side(i, cpu):.3f}" for i in (0, 1)]
     cells += [f"{median(result.ratios):.3f}", f"{low:.3f}–{high:.3f}", bound(result.row), result.verdict]
     cells += [f"{result.side(i, lambda r: r['ops_per_s']) / 1e3:.0f}" for i in (0, 1)]
+    if result.row.tls:  # Its generator reports no more.
+        return [*cells, *"––––"]
     for i in (0, 1):
         cells.append("/".join(f"{result.side(i, lambda r, q=q: r['latency_us'][q]):.0f}" for q in ("p50", "p99", "p99_9")))
     for pick in (lambda r: r["generator_share"], wait_share):

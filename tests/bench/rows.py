@@ -5,6 +5,7 @@ compares requests per second instead, and must reach at least its target."""
 from dataclasses import dataclass
 
 KEYS = 1_000_000
+LARGE = {16: ["-z", "16384", "-r", "16000"], 256: ["-z", "262144", "-r", "1000"]}  # By KiB. Each data set has 256 MB.
 
 # Each data set is a list of `moonctl bench` arguments, run once on each server before the first row that needs it. A row that names a
 # different set starts from an empty server.
@@ -12,6 +13,7 @@ DATASETS = {
     "none": [],
     "keys-64": [["-t", "load", "-P", "64", "-z", "64"]],
     "keys-1k": [["-t", "load", "-P", "64", "-z", "1024"]],
+    **{f"keys-{kib}k": [["-t", "load", *sizes]] for kib, sizes in LARGE.items()},
     "counters": [["--sequential", "-n", str(KEYS), "-P", "64", "INCR", "ctr:__rand__"]],
     "set": [["--sequential", "-n", str(KEYS), "-P", "64", "SADD", "bench:set", "member:__rand__"]],
     "hash": [["--sequential", "-n", str(KEYS), "-P", "64", "HSET", "bench:hash", "field:__rand__", "__data__"]],
@@ -42,11 +44,18 @@ class Row:
     requests: bool = False  # Run a fixed number of requests, because the data would run out or grow too large.
     group: str = ""        # The rows of a group share one target for their geometric mean.
     half_rate: bool = False  # Run in an open loop, at half the rate that the second side can reach.
+    tls: bool = False
     shards: tuple = (1, 1)  # (1, 1) compares Moon with the reference. With other numbers, both sides are Moon.
 
 
 def simple(name, load, **more):
     return Row(name + " p16", load, 16, group="simple", **more)
+
+
+def large(test, kib, how="", **more):
+    """Clients seldom put values of 256 KiB into pipelines."""
+    depth = 16 if kib == 16 else 1
+    return Row(f"{test.upper()} {kib} KiB {how}p{depth}", ["-t", test, *LARGE[kib]], depth, 0.75, f"keys-{kib}k", **more)
 
 
 LIST = ("DEL", "bench:list")
@@ -62,6 +71,8 @@ ROWS = [
     Row("MSET 10 p16", ["-t", "mset"], 16, 0.45),
     Row("GET 1 KiB p16", ["-t", "get", "-z", "1024"], 16, 0.45, "keys-1k"),
     Row("SET 1 KiB p16", ["-t", "set", "-z", "1024"], 16, 0.45, "keys-1k"),
+    *(large(test, kib) for kib in LARGE for test in ("get", "set")),
+    *(large(test, kib, "TLS ", tls=True) for kib in LARGE for test in ("get", "set")),
     simple("INCR", ["-t", "incr"], data="counters"),
     simple("HSET", ["-t", "hset"], data="hash"),
     simple("HGET", ["-t", "hget"], data="hash"),
@@ -86,6 +97,7 @@ ROWS = [
     Row("PING p16", ["-t", "ping"], 16, None, "none"),
     Row("SET everysec p1", ["-t", "set"], 1, 0.58, persistence="everysec"),
     Row("SET everysec p16", ["-t", "set"], 16, 0.40, persistence="everysec"),
+    *(large("set", kib, "everysec ", persistence="everysec") for kib in LARGE),
     Row("SET always p1", ["-t", "set"], 1, 1.5, persistence="always", metric="throughput"),
     Row("SET always p16", ["-t", "set"], 16, 1.5, persistence="always", metric="throughput"),
     Row("GET two shards p1", ["-t", "get"], 1, 1.05, half_rate=True, shards=(2, 1)),

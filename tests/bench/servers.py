@@ -8,6 +8,7 @@ import subprocess
 import time
 
 START_SECONDS_MAX = 20
+IDLE_SECONDS = 2.6  # Moon begins such work within this time.
 RELEASE = os.path.join(os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__)))), "build", "release")
 
 
@@ -50,7 +51,7 @@ class Server:
 
     def __init__(self, side, binary, folder, cpus, arguments):
         self.side, self.binary, self.folder, self.cpus, self.arguments = side, binary, folder, cpus, arguments
-        self.process, self.port = None, 0
+        self.process, self.port, self.tls_port = None, 0, 0
         self.log_path = folder + ".log"  # The log is outside the folder, which belongs to the server.
 
     def start(self, port=None):
@@ -72,10 +73,20 @@ class Server:
         self.wait_ready()
         return self
 
+    def offer_tls(self):
+        """Adds a TLS port. Call it before start()."""
+        self.tls_port, pem = free_port(), self.folder + ".pem"
+        os.makedirs(os.path.dirname(pem), exist_ok=True)
+        subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", "/CN=bench",
+                        "-keyout", pem, "-out", pem], capture_output=True, check=True)
+        self.arguments = [*self.arguments, "--tls-port", str(self.tls_port), "--tls-cert-file", pem, "--tls-key-file", pem, "--tls-auth-clients", "no"]
+
+    def program(self):
+        return self.binary if isinstance(self.binary, list) else [self.binary]
+
     def argv(self):
         no_dump = [] if "--save" in self.arguments else ["--save", ""]  # Keep the server from writing a dump when it exits.
-        program = self.binary if isinstance(self.binary, list) else [self.binary]
-        return [*program, "--port", str(self.port), "--bind", "127.0.0.1", "--dir", self.folder, *no_dump, *self.arguments]
+        return [*self.program(), "--port", str(self.port), "--bind", "127.0.0.1", "--dir", self.folder, *no_dump, *self.arguments]
 
     def wait_ready(self):
         deadline = time.monotonic() + START_SECONDS_MAX
@@ -167,6 +178,15 @@ class Twemproxy(Server):
             f.write(f"pool:\n  listen: 127.0.0.1:{self.port}\n  redis: true\n  servers:\n")
             f.writelines(f"    - 127.0.0.1:{server.port}:1\n" for server in self.servers)
         return [*self.binary, "--conf-file", path, "--stats-addr", "127.0.0.1", "--stats-port", str(free_port())]
+
+
+def wait_until_idle(servers):
+    """Waits for the work that follows a load, such as rehashing or making huge pages. It would fall into another server's turn."""
+    for _ in range(60):
+        before_us = sum(server.cpu_us() for server in servers)
+        time.sleep(IDLE_SECONDS)
+        if sum(server.cpu_us() for server in servers) - before_us < IDLE_SECONDS * 1e6 / 20:
+            return
 
 
 def find_references(root):
