@@ -923,8 +923,10 @@ enum rc tls_send(struct tls *t, struct bytes text, struct buf *out, const char *
     t->out = out;
     int64_t before = allocated;
     enum rc rc = text.len == 0 ? shake(t, why_out) : RC_OK;
-    if (text.len > 0) {
-        assert(tls_ready(t));
+    if (text.len > 0 && !tls_ready(t)) {
+        *why_out = "the peer has sent a damaged or unfinished TLS message";
+        rc = RC_INVALID;
+    } else if (text.len > 0) {
         clear_errors();
         int n = SSL_write(t->ssl, text.data, (int)text.len);
         /* A write to our BIO is never partial, so a short count is an error. */
@@ -937,7 +939,7 @@ enum rc tls_send(struct tls *t, struct bytes text, struct buf *out, const char *
 
 void tls_end(struct tls *t)
 {
-    assert(tls_ready(t));
+    if (!tls_ready(t)) return;
     clear_errors();
     (void)SSL_shutdown(t->ssl);
 }

@@ -75,20 +75,21 @@ MUST_CHECK bool tls_expect_name(struct tls *t, const char *name);
 void tls_free(struct tls *t); /* NULL is allowed. */
 
 /* Takes bytes from the network, and passes the plaintext to `plain` piece by piece until that
- * returns false, which drops the rest and so ends the session. A piece is valid only during the call. Afterwards tls_send() may have handshake
- * messages or a closing alert to send. Returns RC_CLOSED if the peer ended the session, and
- * RC_INVALID if the session failed. *why_out then has a readable cause, which is valid until the
- * next call of a tls_ function. */
+ * returns false, which drops the rest and so ends the session. A piece is valid only during the
+ * call. Afterwards tls_send() may have handshake messages or a closing alert to send. Returns
+ * RC_CLOSED if the peer ended the session, and RC_INVALID if the session failed. *why_out then has a
+ * readable cause, which is valid until the next call of a tls_ function. */
 MUST_CHECK enum rc tls_receive(struct tls *t, struct bytes in,
                                bool (*plain)(void *ctx, struct bytes text), void *ctx,
                                const char **why_out);
-/* Appends the bytes to send: any pending handshake messages, and the encrypted `text`, which may be
- * given only once tls_ready() is true. RC_INVALID is as for tls_receive(). */
+/* Appends the bytes to send: any pending handshake messages, and the encrypted `text`, which fails
+ * unless tls_ready() is true. RC_INVALID is as for tls_receive(). */
 MUST_CHECK enum rc tls_send(struct tls *t, struct bytes text, struct buf *out,
                             const char **why_out);
 /* Returns the memory that the session takes, or 0 for NULL. */
 size_t tls_bytes(const struct tls *t);
-/* True once the handshake is done and the peer's certificate, if one was requested, is verified. */
+/* True once the handshake is done and the peer's certificate, if one was requested, is verified.
+ * The peer can make it false again, with a damaged record or half of a key update. */
 bool tls_ready(const struct tls *t);
 /* Ends the sending side of a ready session. The next tls_send() produces the close notification. */
 void tls_end(struct tls *t);

@@ -241,6 +241,32 @@ static void test_certificates_that_are_refused(void **state)
     certs_close(&strange);
 }
 
+/* OpenSSL is no longer ready after a damaged record, nor while half of a key update has arrived. */
+static void test_sending_when_the_peer_has_unsettled_the_session(void **state)
+{
+    (void)state;
+    struct certs certs;
+    struct side client, server;
+    certs_open(&certs);
+    struct cert cert = certs_make(&certs, "DNS:a", 3600, NULL);
+    struct tls_context *c = context(&cert, certs.ca);
+    side_open(&client, c, false);
+    side_open(&server, c, true);
+    shake(&client, &server, SIZE_MAX);
+    side_send(&client, BYTES_LIT("request"));
+    client.out.data[client.out.len - 1] ^= 1;
+    carry(&client, &server, SIZE_MAX);
+    assert_false(tls_ready(server.tls));
+    const char *why = NULL;
+    assert_int_equal(tls_send(server.tls, BYTES_LIT("reply"), &server.out, &why), RC_INVALID);
+    assert_non_null(why);
+    tls_end(server.tls);
+    side_close(&client);
+    side_close(&server);
+    tls_context_free(c);
+    certs_close(&certs);
+}
+
 static void test_what_is_no_tls(void **state)
 {
     (void)state;
@@ -349,6 +375,7 @@ int main(void)
         cmocka_unit_test(test_errors_of_others),
         cmocka_unit_test(test_names),
         cmocka_unit_test(test_certificates_that_are_refused),
+        cmocka_unit_test(test_sending_when_the_peer_has_unsettled_the_session),
         cmocka_unit_test(test_what_is_no_tls),
         cmocka_unit_test(test_files),
     };
