@@ -38,7 +38,7 @@ uint64_t client_evicted_count(void)
 /* A lower limit would also close the connection that tries to correct the setting. */
 #define LIMIT_BYTES_MIN (128u << 10)
 
-static uint64_t limit_bytes(void)
+uint64_t client_evict_limit_bytes(void)
 {
     int64_t limit = client_evict_opts.limit;
     if (likely(limit == 0)) return 0;
@@ -112,14 +112,14 @@ static void evict(struct worker *w, uint64_t limit)
 
 static void look(struct worker *w)
 {
-    uint64_t limit = limit_bytes();
+    uint64_t limit = client_evict_limit_bytes();
     if (unlikely(limit != 0) && mem_live_bytes(MEM_CONN) > limit) evict(w, limit);
 }
 
 static void look_again(struct worker *w, int64_t now_ms)
 {
     (void)now_ms;
-    if (limit_bytes() != 0) find_largest(w);
+    if (client_evict_limit_bytes() != 0) find_largest(w);
     look(w);
 }
 

@@ -12,6 +12,8 @@ extern struct client_evict_opts {
 
 /* Returns the number of connections closed so far. Any thread may call it. */
 uint64_t client_evicted_count(void);
+/* Returns the limit, or 0 if there is none. Any thread may call it. */
+uint64_t client_evict_limit_bytes(void);
 /* Applies a changed maxmemory-clients limit. Always returns true. */
 bool client_evict_configure(void);
 

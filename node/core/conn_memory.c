@@ -11,6 +11,7 @@
 #include <sys/resource.h>
 #include <unistd.h>
 
+#include "node/core/client_evict.h"
 #include "node/core/conn_priv.h"
 #include "node/core/worker.h"
 #include "shard/base/cgroup.h"
@@ -145,7 +146,23 @@ bool conn__memory_is_short(const struct conn *c)
 
 #define BULK_BYTES_MIN (8u << 10)
 #define KEPT_BYTES_MAX (1u << 20)
-#define KEPT_PART 8u /* All clients together could keep this part of the free memory. */
+#define KEPT_PART 8u   /* All clients together could keep this part of the free memory. */
+#define LIMITS_PART 4u /* No buffer is kept once this part of a limit is in use. */
+
+/* A kept buffer must not cost a request its working memory, or a client its connection. Summing the
+ * counters takes a lock, so the answer holds for a millisecond. */
+static bool are_limits_far(int64_t now_ms)
+{
+    static _Thread_local bool are_far;
+    static _Thread_local int64_t looked_ms;
+    if (now_ms == looked_ms) return are_far;
+    struct memory_use use = budget_use();
+    uint64_t of_clients = client_evict_limit_bytes();
+    looked_ms = now_ms;
+    are_far = use.work <= budget_limit(use) / LIMITS_PART &&
+              (of_clients == 0 || mem_live_bytes(MEM_CONN) <= of_clients / LIMITS_PART);
+    return are_far;
+}
 
 /* The heap returns large free areas to the kernel at once, so each pipeline would fault its buffers in again. */
 bool conn__is_worth_keeping(const struct conn *c, const struct buf *b, size_t bytes)
@@ -153,7 +170,8 @@ bool conn__is_worth_keeping(const struct conn *c, const struct buf *b, size_t by
     uint64_t clients = atomic_load_explicit(&node.clients, memory_order_relaxed);
     return bytes >= BULK_BYTES_MIN && c->unread.tenant == 0 && !conn_is_peer(c) &&
            !conn__is_too_large_to_keep(c, b, KEPT_BYTES_MAX) &&
-           headroom_lately() > (int64_t)(clients * 2 * KEPT_BYTES_MAX * KEPT_PART);
+           headroom_lately() > (int64_t)(clients * 2 * KEPT_BYTES_MAX * KEPT_PART) &&
+           are_limits_far(reactor_now_ms(&c->worker->shard.reactor));
 }
 
 void conn_pace_early(struct conn *c)

@@ -1,10 +1,11 @@
 """Tests maxmemory-clients: when all connections use too much memory, the one that uses the most is closed."""
 import contextlib
+import re
 
 import pytest
 
 from moonlib.resp import Disconnected
-from moonlib.server import start_moon
+from moonlib.server import start_moon, start_process
 from moonlib.together import until
 
 LIMIT = 8 << 20
@@ -48,3 +49,15 @@ def test_a_share_of_maxmemory():
             greedy.send(b"*2\r\n$3\r\nGET\r\n$8000000\r\n" + b"x" * 7000000)
         until(lambda: evicted(c) == 1)
         assert c.call("PING") == b"PONG"
+
+
+@pytest.mark.parametrize("setting", ["--maxmemory-clients", "--maxmemory-work"])
+def test_buffers_that_are_kept_for_the_next_request_stay_within_the_limit(setting):
+    value = b"v" * 400_000
+    with start_process(args=[setting, LIMIT]) as node, node.client() as c:
+        c.call("SET", "k", value)
+        others = [node.client() for _ in range(30)]
+        for other in others * 2:
+            assert other.call("SET", "k", value, "GET") == value
+        assert sum(map(int, re.findall(rb"tot-mem=(\d+)", c.call("CLIENT", "LIST")))) < LIMIT
+        assert evicted(c) == 0
