@@ -81,9 +81,11 @@ static void check_kernel(void)
            backlog = number_behind(text_of("/proc/sys/net/core", "somaxconn"), "");
     doctor_report("kernel", warn_if(version < 6.1), "Moon uses io_uring from Linux 6.1 on.",
                   "Linux %.*s", (int)strcspn(release, "\n"), release);
+    /* From Linux 6.18 on, a process can refuse only the huge pages that it has not asked for. */
+    bool may_choose = version >= 7 || (version >= 6 && number_behind(release, ".") >= 18);
     if (huge[0] != 0)
-        doctor_report("huge pages", warn_if(strstr(huge, "[always]") != NULL),
-                      "Moon turns them off, so vector indexes get none: echo madvise > "
+        doctor_report("huge pages", warn_if(strstr(huge, "[always]") != NULL && !may_choose),
+                      "Moon turns them off, so large data sets are slower: echo madvise > "
                       "/sys/kernel/mm/transparent_hugepage/enabled",
                       "%.*s", (int)strcspn(huge, "\n"), huge);
     double overcommit = number_behind(text_of("/proc/sys/vm", "overcommit_memory"), "");

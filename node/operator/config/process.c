@@ -65,14 +65,17 @@ static void (*const before_heap)(void)
  * kernel can tell them apart. */
 void config__settle_huge_pages(void)
 {
-    bool stay_off = disables_thp && has_huge_page_mode("[always]");
-    if (has_suspended_huge_pages && stay_off)
-        huge_pages_come_on_request =
-            prctl(PR_SET_THP_DISABLE, 1ul, THP_EXCEPT_ADVISED, 0ul, 0ul) == 0;
-    else if (has_suspended_huge_pages)
-        huge_pages_come_on_request =
-            prctl(PR_SET_THP_DISABLE, 0ul, 0ul, 0ul, 0ul) == 0 && has_huge_page_mode("[madvise]");
-    else if (stay_off && prctl(PR_SET_THP_DISABLE, 1ul, 0ul, 0ul, 0ul) != 0)
+    bool is_always = has_huge_page_mode("[always]"), stay_off = disables_thp && is_always;
+    if (has_suspended_huge_pages)
+        (void)prctl(PR_SET_THP_DISABLE, (unsigned long)stay_off,
+                    stay_off ? THP_EXCEPT_ADVISED : 0ul, 0ul, 0ul);
+    /* It may also be inherited, as after SHUTDOWN RESTART. */
+    int off = prctl(PR_GET_THP_DISABLE, 0ul, 0ul, 0ul, 0ul);
+    bool except_advised = off == (1 | THP_EXCEPT_ADVISED);
+    huge_pages_come_on_request =
+        is_always ? except_advised
+                  : (off == 0 || except_advised) && has_huge_page_mode("[madvise]");
+    if (stay_off && off <= 0)
         config__warn(
             "cannot turn off transparent huge pages, so the process takes more memory. Set "
             "/sys/kernel/mm/transparent_hugepage/enabled to madvise");

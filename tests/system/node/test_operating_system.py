@@ -218,6 +218,19 @@ def test_full_memory_becomes_huge_pages_and_is_given_back(modes, kernel):
         assert c.call("MGET", *left) == [paged_value(i) for i in left]
 
 
+def test_huge_pages_outlast_a_restart_in_place():
+    """The new program inherits what the old one has told the kernel."""
+    needs_collapsing((6, 18))
+    with start_process(prefix=in_huge_page_mode("[always] madvise never")) as node:
+        with node.client() as c:
+            c.send(b"SHUTDOWN RESTART\r\n")
+            c.read_all()
+        node.wait_ready()
+        with node.client() as c:
+            fill_pages(c)
+        until(lambda: mapped(node, "AnonHugePages") > 0, pause=0.05)
+
+
 def test_a_machine_that_wants_no_huge_pages_gets_none():
     with start_process(prefix=in_huge_page_mode("always madvise [never]")) as node, node.client() as c:
         fill_pages(c)
