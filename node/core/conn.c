@@ -730,6 +730,16 @@ static void consume(struct conn *c)
     if (c->in.len > 0 && conn__is_too_large_to_keep(c, &c->in, SIZE_MAX)) trim_input(c);
 }
 
+/* None of it will run, and the close must not wait for a request that blocks on another node. */
+static COLD void refuse_input(struct conn *c)
+{
+    close_for_memory(c, "waiting requests");
+    buf_free(&c->in);
+    c->in_done = 0;
+    c->parser = (struct resp_parser){.resume_at = 0};
+    conn__recall(c);
+}
+
 /* Charges c's workspace for the input that arrived before c entered it. */
 static COLD void charge_input(struct conn *c)
 {
@@ -737,7 +747,7 @@ static COLD void charge_input(struct conn *c)
     if (c->in.cap == 0) return;
     if (conn_input(c).len > SMALL_OUTPUT_BYTES && account_must_stop(c->unread.tenant, 0)) {
         /* It has been read already, so waiting would keep it. */
-        close_for_memory(c, "waiting requests");
+        refuse_input(c);
         return;
     }
     uint64_t before = account_enter(c->unread.tenant);
@@ -746,7 +756,7 @@ static COLD void charge_input(struct conn *c)
     if (charged != NULL)
         c->in.data = charged;
     else
-        close_for_memory(c, "waiting requests");
+        refuse_input(c);
 }
 
 /* A user's first request counts toward its workspace before it is complete. */
