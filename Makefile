@@ -10,7 +10,7 @@
 
 MODE ?= release
 # After a change, `make version` writes it into the chart and the SDKs.
-VERSION := 0.3.0
+VERSION := 0.4.0
 PREFIX ?= /usr/local
 OUT := build/$(MODE)
 

@@ -7,7 +7,7 @@ metadata:
   labels:
     app.kubernetes.io/name: moon
     app.kubernetes.io/instance: "moon"
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
 spec:
   podSelector:
     matchLabels:
@@ -32,7 +32,7 @@ metadata:
   labels:
     app.kubernetes.io/name: moon
     app.kubernetes.io/instance: "moon"
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
 spec:
   maxUnavailable: 1
   selector:
@@ -48,7 +48,7 @@ metadata:
   labels:
     app.kubernetes.io/name: moon
     app.kubernetes.io/instance: "moon"
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
 data:
   moon.conf: |
     dir /data
@@ -77,7 +77,7 @@ metadata:
   labels:
     app.kubernetes.io/name: moon
     app.kubernetes.io/instance: "moon"
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
 spec:
   selector:
     app.kubernetes.io/name: moon
@@ -96,7 +96,7 @@ metadata:
   labels:
     app.kubernetes.io/name: moon
     app.kubernetes.io/instance: "moon"
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/component: members
 spec:
   clusterIP: None
@@ -118,7 +118,7 @@ metadata:
   labels:
     app.kubernetes.io/name: moon
     app.kubernetes.io/instance: "moon"
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
 spec:
   serviceName: moon-headless
   replicas: 6
@@ -133,7 +133,7 @@ spec:
       labels:
         app.kubernetes.io/name: moon
         app.kubernetes.io/instance: "moon"
-        app.kubernetes.io/version: "0.3.0"
+        app.kubernetes.io/version: "0.4.0"
       annotations:
         checksum/config: 0d26150a97032f392e06e81c3d3f2d6ac20940cd78bf12c9bacd7dc52165d536
     spec:
@@ -171,7 +171,7 @@ spec:
               app.kubernetes.io/instance: "moon"
       containers:
         - name: moon
-          image: "moon:0.3.0"
+          image: "moon:0.4.0"
           imagePullPolicy: IfNotPresent
           args: [/etc/moon/moon.conf, --include, /etc/moon/shape.conf]
           env:
