@@ -96,14 +96,14 @@ void shard_end_baton(struct waiter_entry *p);
 void shard_serve_waiters(struct shard *s);
 void shard_serve_kept(struct shard *s);
 void shard_retry_waiters(struct shard *s); /* See shard.may_serve. */
-static inline bool shard_serves_later(const struct shard *s)
-{
-    return unlikely(s->serving.due) || (unlikely(s->serving.keys != NULL) &&
-                                        unlock_wait_is_over(&s->serving.claims, s->shared));
-}
 static inline bool shard_has_ready(const struct shard *s)
 {
     return unlikely(s->waiters.ready_head != NULL);
+}
+static inline bool shard_serves_later(const struct shard *s)
+{
+    if (likely(s->serving.keys == NULL)) return unlikely(s->serving.due) && shard_has_ready(s);
+    return s->serving.due || unlock_wait_is_over(&s->serving.claims, s->shared);
 }
 
 /* Parses a blocking command's timeout in seconds into *ms_out, where 0 means none. Returns NULL,
