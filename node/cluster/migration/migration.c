@@ -251,7 +251,6 @@ static void go_on(struct worker *w)
     if (news) migration__answer_missing(w);
     if ((s->clients == NULL || migration__visit_clients(w, news)) &&
         s->drained != s->map->version && !awaits_transactions(w)) {
-        dispatch_flush_feed(); /* An import must get the slots' last writes before their new owner. */
         s->drained = s->map->version;
         migration_wake();
     }
