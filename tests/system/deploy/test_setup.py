@@ -104,7 +104,7 @@ def test_run_3_is_a_cluster_with_replicas(start):
     pids = [redis.Redis(port=run.port + i, socket_timeout=60).info("server")["process_id"] for i in range(6)]
     with redis.RedisCluster("127.0.0.1", run.port, socket_timeout=60) as client:
         assert [client.incr(key) for key in "abca"] == [1, 1, 1, 2]
-    plain = int(re.search(r"-p (\d+) +\(for clients without cluster support", run.output)[1])
+    plain = int(re.search(r"-p (\d+) +\(the proxy, for clients without cluster support", run.output)[1])
     assert redis.Redis(port=plain, socket_timeout=60).mget("a", "b", "c") == [b"2", b"1", b"1"]
     assert run.interrupt() == 0, run.output
     assert not any(map(is_alive, pids))

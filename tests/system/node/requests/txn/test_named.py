@@ -115,6 +115,8 @@ def test_a_workspace_that_forgets_its_transactions_leaves_some_for_others():
 
 def test_at_any_member_and_after_its_idle_time():
     with start_cluster(primaries=2, replicas=1, shards=2, args=[*PROXY, "--txn-idle-timeout", 5]) as cluster:
+        # Shards hear of a new link a moment after CLUSTER NODES shows it, and until then a TXN fails at once.
+        soon(lambda: not any(node.error("TXN", "ABORT", begin(first)) for first in cluster.nodes for node in cluster.nodes))
         for turn, first in enumerate(cluster.nodes):
             txn = begin(first)
             for i, node in enumerate(cluster.nodes):
