@@ -29,7 +29,8 @@
 #define REST_PER_COLLAPSE 2000
 #define REST_PER_SCAN 200
 #define COLLAPSES_NS (10 * SECOND_NS) /* Then the pass only looks for pages to split. */
-#define IDLE_PART 50 /* The other threads are idle if they take less than this part of a CPU. */
+#define IDLE_PART 50   /* The other threads are idle if they take less than this part of a CPU. */
+#define SHRUNK_PART 64 /* So much may be freed before the thread hurries to split. */
 #define JUDGED_NS 20000000
 #define SECOND_NS INT64_C(1000000000)
 
@@ -58,7 +59,9 @@ struct collapser {
     struct buf before, now;
     size_t before_done;
     bool has_left_work;
-    bool was_alone; /* The other threads were idle until judged_ns. */
+    uint32_t hurried_passes; /* These only split, and do not rest. */
+    uint64_t most_rss_bytes; /* The most since the process last shrank. */
+    bool was_alone;          /* The other threads were idle until judged_ns. */
     int64_t judged_ns, others_ns, works_since_ns, pass_began_ns;
 };
 
@@ -71,9 +74,15 @@ static int64_t read_ns(clockid_t clock)
     return t.tv_sec * SECOND_NS + t.tv_nsec;
 }
 
-static void sleep_ns(int64_t ns)
+/* If the process shrinks meanwhile, the kernel may keep what it has freed. The current pass may be
+ * beyond those pages, so the next one hurries too. */
+static void sleep_ns(struct collapser *c, int64_t ns)
 {
     (void)nanosleep(&(struct timespec){ns / SECOND_NS, ns % SECOND_NS}, NULL);
+    uint64_t rss = mem_rss_bytes();
+    bool has_shrunk = rss < c->most_rss_bytes - c->most_rss_bytes / SHRUNK_PART;
+    if (has_shrunk) c->hurried_passes = 2;
+    if (has_shrunk || rss > c->most_rss_bytes) c->most_rss_bytes = rss;
 }
 
 static bool is_alone(struct collapser *c)
@@ -90,8 +99,8 @@ static bool is_alone(struct collapser *c)
 static void rest(struct collapser *c, int64_t per_work)
 {
     int64_t ns = (read_ns(CLOCK_THREAD_CPUTIME_ID) - c->works_since_ns) * per_work;
-    for (; ns > 0 && !is_alone(c); ns -= SECOND_NS / 2)
-        sleep_ns(min_i64(ns, SECOND_NS / 2));
+    for (; ns > 0 && c->hurried_passes == 0 && !is_alone(c); ns -= SECOND_NS / 2)
+        sleep_ns(c, min_i64(ns, SECOND_NS / 2));
     c->works_since_ns = read_ns(CLOCK_THREAD_CPUTIME_ID);
 }
 
@@ -128,7 +137,8 @@ static bool is_still_resident(const struct collapser *c, uint64_t range)
 /* For a moment the range is in memory twice. */
 static bool collapse(struct collapser *c, uint64_t range)
 {
-    if (c->has_left_work || read_ns(CLOCK_MONOTONIC) - c->pass_began_ns > COLLAPSES_NS ||
+    if (c->has_left_work || c->hurried_passes > 0 ||
+        read_ns(CLOCK_MONOTONIC) - c->pass_began_ns > COLLAPSES_NS ||
         !headroom_has(headroom_reserve() + HUGE_BYTES)) {
         c->has_left_work = true;
         return false;
@@ -179,6 +189,7 @@ static bool pass(struct collapser *c)
             visit(c, &regions[i]);
     }
     split_below(c, UINT64_MAX);
+    if (c->hurried_passes > 0) c->hurried_passes--;
     buf_free(&c->before);
     c->before = c->now;
     c->before_done = 0;
@@ -205,9 +216,9 @@ static void *run(void *unused)
     mem_disable_thread_cache();
     (void)is_alone(&c); /* This only begins the time that the next call judges. */
     for (int64_t seen = INT64_MIN;;) {
-        sleep_ns(SECOND_NS);
+        sleep_ns(&c, SECOND_NS);
         int64_t changed = pages_changed();
-        if (changed == seen && !c.has_left_work) continue;
+        if (changed == seen && !c.has_left_work && c.hurried_passes == 0) continue;
         seen = changed;
         if (!pass(&c)) break;
     }

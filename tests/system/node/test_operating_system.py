@@ -16,6 +16,7 @@ from moonlib.resp import Client
 from moonlib.server import ROOT, is_sanitized, moon_binary, start_moon, start_process
 from moonlib.service import FORBIDDEN, Notified, filtered
 from moonlib.together import let_pass, of_threads, until
+from moonlib.watch import Stopwatch
 
 MIB = 1 << 20
 DEPLOY = pathlib.Path(ROOT) / "deploy"
@@ -216,6 +217,27 @@ def test_full_memory_becomes_huge_pages_and_is_given_back(modes, kernel):
         until(lambda: split_pages() >= splits + 10, pause=0.05)  # Otherwise the kernel would still keep them whole.
         left = [i for i in range(PAGED_KEYS) if i % 4000 < 400]
         assert c.call("MGET", *left) == [paged_value(i) for i in left]
+
+
+def test_a_busy_node_gives_back_the_freed_parts_of_huge_pages_at_once():
+    """Beside busy shards, the thread rests for seconds after each page that it has made."""
+    def while_busy(happens):
+        until(lambda: c.call("EVAL", "for i = 1, 1000000 do end", 0) or happens())
+
+    needs_collapsing()
+    with start_process() as node, node.client() as c:
+        fill_pages(c)
+        until(lambda: mapped(node, "AnonHugePages") >= 40 * MIB, pause=0.05)
+        c.call("SET", "more", b"x" * (20 * MIB))
+        made = mapped(node, "AnonHugePages")
+        while_busy(lambda: mapped(node, "AnonHugePages") > made)
+        splits = split_pages()
+        for first in range(0, PAGED_KEYS, 4000):
+            c.call("DEL", *range(first + 400, first + 4000))
+        c.call("MEMORY", "PURGE")
+        watch = Stopwatch(node.pid)
+        while_busy(lambda: split_pages() >= splits + 10)
+        assert watch.seconds() < 4
 
 
 def test_huge_pages_outlast_a_restart_in_place():
