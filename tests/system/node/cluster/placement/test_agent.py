@@ -163,6 +163,16 @@ def test_a_queue_gets_the_narrowest_rule_and_a_cache_or_a_data_set_none(cluster)
     assert listed(front)["wanted"] == [b"app:lock:"] and "are on several nodes, which took" in ctl("doctor", "-o", "json", "-p", front.port)[1]
 
 
+def test_records_that_recur_join_their_index_unless_they_expire(cluster):
+    def score(prefix, *more):
+        key = f"{prefix}player:{next(NUMBERS) % 47}"
+        return transaction(("HINCRBY", key, "games", 1), ("ZINCRBY", f"{prefix}board", 1, key), *((verb, key, 600) for verb in more))
+
+    drive(cluster.nodes[0], lambda: [*score("game:"), *score("visit:", "EXPIRE")], 2 * WINDOWS)
+    await_together(cluster, lambda: score("game:"))
+    assert listed(cluster.nodes[0])["rules"] == [b"game:player:"] and len(placed(cluster.nodes[0])) == 1
+
+
 def test_a_rule_for_one_slot_replaces_those_for_entities_that_join_a_queue(cluster):
     def alone():
         return transaction(*(("HSET", f"mail:job:{n}:{part}", "f", 1) for n in [next(NUMBERS)] for part in ("state", "log")))

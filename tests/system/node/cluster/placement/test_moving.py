@@ -489,6 +489,32 @@ def test_a_second_site_makes_the_same_changes_and_keeps_its_own_rules(tmp_path):
             assert syncs == [node.text("INFO", "stats").split("sync_full:")[1].split()[0] for node in cluster.nodes], run.said()
 
 
+@pytest.mark.full
+def test_a_second_site_and_a_restore_follow_a_change_in_steps(tmp_path):
+    with start_cluster(2, 0, **OPTIONS) as cluster, start_cluster(2, 0, **OPTIONS) as site:
+        first, second = cluster.nodes
+        first.connection.pipeline([("SETRANGE", key, 600000, key) for key in KEYS])
+        with Running(tmp_path / "import.log", "import", "follow", f"redis://127.0.0.1:{first.port}", "-p", site.nodes[0].port) as run, \
+                Running(tmp_path / "run.log", "backup", "run", tmp_path / "store", "--interval", "20ms", "--prove-every", 0, "-p", first.port):
+            soon(lambda: "changes follow" in run.said())
+            await_archive(tmp_path / "store", now())
+            for verb in ("ADD", "DEL"):
+                with Counters(cluster.nodes):
+                    change(first, verb)
+                    await_rules(site, [b"job:"] * (verb == "ADD"))
+                held = held_by(first)
+                soon(lambda held=held: held_by(site.nodes[0]) == held)
+            with first.client() as operator:
+                hold_at("arriving", second, operator, "ADD")
+                moment = now()
+                assert listed(second)["stored"] == b"" and listed(second)["keys"] < len(KEYS)
+                second.call("DEBUG", "HOLD-RULES", "none")
+                assert operator.read_raw() == b"+OK\r\n"
+            await_archive(tmp_path / "store", now())
+        done("restore", tmp_path / "store", "--at", moment, "-p", first.port, "--replace", "--yes")
+        assert held_by(first) == held
+
+
 def tries_to_move(source, target):
     """A migration is given up if a member of its groups restarts or catches up meanwhile."""
     source.error("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, 3000, "NODE", target.id)
