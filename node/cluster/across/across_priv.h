@@ -484,6 +484,7 @@ void scripts__publish(struct shard *s, struct bytes messages, struct arena *aren
 
 /* ---- WATCH (watch.c). */
 void watched__queue(struct attempt *a); /* Queues the claims and checks of the watched keys. */
+void watched__show_to_agent(struct attempt *a);
 
 /* ---- Blocking commands (wake.c). */
 void wake__init(void);

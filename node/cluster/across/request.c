@@ -68,6 +68,7 @@ static void run_calls(struct attempt *a, struct attempt *of)
     of->reply.len = of->messages.len = 0;
     a->running = of;
     a->use = (struct family_use){.is_apart = false};
+    if (of == a && a->is_exec) watched__show_to_agent(a);
     EACH_IN (struct queued_call, call, &of->calls) {
         struct buf *out = call->reply = of->is_exec ? command__scratch(a) : &of->reply;
         if (call->denied != NULL)

@@ -80,3 +80,12 @@ void watched__queue(struct attempt *a)
             queue_check(a, m, (struct watch_proof){.ticket = multi_watch_ticket(c)});
     }
 }
+
+/* A key that is only watched makes its transaction cross nodes too. */
+void watched__show_to_agent(struct attempt *a)
+{
+    struct bytes rest =
+        a->conn != NULL ? buf_bytes(&proxy__of(a->conn)->watch.list) : BYTES_LIT("");
+    for (struct item item; wire__take_item(&rest, &a->arena, &item);)
+        (void)families_add_key(&a->use, item.argv[0]);
+}

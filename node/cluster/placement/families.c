@@ -35,16 +35,15 @@ static uint8_t weigh_taking(const struct cmd_spec *spec)
     return strcasestr(spec->name, "rem") != NULL && strcasestr(spec->name, "range") == NULL;
 }
 
-/* Returns the key's number in the sample, or SAMPLE_KEYS_MAX if that cannot take it. */
-static uint32_t add_key(struct family_use *use, struct bytes key)
+uint32_t families_add_key(struct family_use *use, struct bytes key)
 {
     const struct slotmap *m = worker_self()->map;
     struct sample *s = &use->sample;
     uint16_t slot = slot_of_key(key);
     for (uint32_t i = 0; i < s->keys; i++)
         if (use->slots[i] == slot) return i;
-    if (key.len > UINT8_MAX || s->names_len + 1 + key.len > sizeof use->names ||
-        scope_of(key).len > 0)
+    if (s->keys == SAMPLE_KEYS_MAX || key.len > UINT8_MAX ||
+        s->names_len + 1 + key.len > sizeof use->names || scope_of(key).len > 0)
         return SAMPLE_KEYS_MAX;
     use->names[s->names_len] = (uint8_t)key.len;
     if (key.len > 0) memcpy(use->names + s->names_len + 1, key.data, key.len);
@@ -69,7 +68,7 @@ void families_add_command(struct family_use *use, const struct request *rq, cons
                       ((spec->acl & ACL_KEYSPACE) && strcasestr(spec->name, "expire") != NULL);
     }
     for (uint32_t i = 0; i < keys && s->keys < SAMPLE_KEYS_MAX; i++)
-        s->volatiles |= (uint32_t)is_volatile << add_key(use, rq->argv[key_at[i]]);
+        s->volatiles |= (uint32_t)is_volatile << families_add_key(use, rq->argv[key_at[i]]);
 }
 
 static struct family *find_or_add(const struct rule_text *name)

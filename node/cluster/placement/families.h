@@ -30,6 +30,8 @@ struct family_use { /* The keys of one request, one for each slot. A zeroed stru
     uint16_t slots[SAMPLE_KEYS_MAX];
     uint8_t names[640]; /* Each name follows a byte with its length. */
 };
+/* Returns the key's number in the sample, or SAMPLE_KEYS_MAX if that cannot take it. */
+uint32_t families_add_key(struct family_use *use, struct bytes key);
 void families_add_command(struct family_use *use, const struct request *rq, const uint32_t *key_at,
                           uint32_t keys);
 void families_note(const struct family_use *use, uint64_t spent_us);
