@@ -725,6 +725,14 @@ bool shard_node_refuses_writes(const struct shard *any)
            budget_use().lasting > refusal.used_bytes / 2;
 }
 
+bool shard_node_is_full_cache(const struct shard *any)
+{
+    uint64_t evicted = 0;
+    for (uint32_t i = 0; i < any->count; i++)
+        evicted += stat_get(&any->shared->shards[i]->stats.evicted);
+    return evicted > 0 && policy_of(any)->order != EVICT_NOTHING && !shard_node_refuses_writes(any);
+}
+
 bool shard_make_room(struct shard *s)
 {
     if (s->runs_to_end) return true;

@@ -40,6 +40,8 @@ bool shard_node_must_evict(const struct shard *s);
 /* True for five seconds after a write has found no room, unless maxmemory was raised or half of the
  * memory freed since. A node whose keys expire has room again and again. Any thread may ask. */
 bool shard_node_refuses_writes(const struct shard *any);
+/* True if the node makes room by evicting: it has done so, and refuses no write. Any thread may ask. */
+bool shard_node_is_full_cache(const struct shard *any);
 /* Lets every shard of the node evict for one slice. The caller holds all of them. */
 void shard_evict_everywhere(const struct shard *any);
 

@@ -18,6 +18,7 @@
 #include "shard/base/memory/veto.h"
 #include "shard/db/cold.h"
 #include "shard/db/reserved.h"
+#include "shard/exec/evict.h"
 #include "shard/exec/replay.h"
 #include "shard/journal/record.h"
 #include "shard/journal/ship.h"
@@ -26,6 +27,7 @@
 #define PURGE_SLICE_BYTES (256u << 10) /* A slice ends sooner if the names of its keys are long. */
 #define DELIVERY_COPIES 3u /* Records are copied for the shards, into values and into the WAL. */
 #define MARGIN_SHARE 32u   /* An import leaves 1/MARGIN_SHARE of maxmemory free for clients. */
+#define OVERDRAFT_SHARE 8u
 
 /* Checks the argument count. Most effects have the same arguments as their commands; opcode.def
  * describes the exceptions. */
@@ -111,13 +113,23 @@ static enum rc apply_history(struct shard *s, const struct journal_record_raw *r
 
 /* ---- CLUSTER IMPORTSLOTS id <EFFECTS units | SYNC version | ROOM bytes> */
 
+/* A full cache takes a few slots, and evicts for them after the import. */
+static bool frees_memory_for(const struct shard *s, uint64_t bytes)
+{
+    uint64_t limit = s->shared->maxmemory;
+    return db_tier(s->ks) != NULL ||
+           (bytes <= limit / MARGIN_SHARE && shard_node_is_full_cache(s) &&
+            budget_use().lasting <= limit + limit / OVERDRAFT_SHARE);
+}
+
 /* Returns true if this node can take `bytes` more and still stay clear of maxmemory, or if it
- * offloads values and so can free memory itself. Otherwise it replies with an error. */
+ * can free memory itself. Otherwise it replies with an error. */
 static bool has_room(struct call *c, uint64_t bytes)
 {
     uint64_t limit = atomic_load(&node.shared.maxmemory), used = budget_use().lasting;
     uint64_t room = limit - limit / MARGIN_SHARE > used ? limit - limit / MARGIN_SHARE - used : 0;
-    if (limit == 0 || bytes <= room || db_tier(call_conn(c)->worker->shard.ks) != NULL) return true;
+    if (limit == 0 || bytes <= room || frees_memory_for(&call_conn(c)->worker->shard, bytes))
+        return true;
     reply_errorf(c->reply,
                  "OOM The slots need %.1f MB more, and %.1f MB are free below maxmemory. Move "
                  "fewer slots, or raise maxmemory",
@@ -149,7 +161,7 @@ static enum rc keep_up(struct shard *s, int64_t *grown_max)
     shard_tx_begin(s, 0, 0);
     *grown_max = db_grown_bytes(s->ks) + DB_KEEP_UP_BYTES;
     uint64_t limit = s->shared->maxmemory;
-    bool is_full = limit != 0 && db_tier(s->ks) == NULL && budget_use().lasting > limit;
+    bool is_full = limit != 0 && budget_use().lasting > limit && !frees_memory_for(s, 0);
     return !is_full && headroom_has(0) ? RC_OK : RC_NOMEM;
 }
 

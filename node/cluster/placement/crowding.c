@@ -9,12 +9,13 @@
 #include "shard/base/memory/budget.h"
 #include "shard/base/minmax.h"
 #include "shard/db/cold.h"
+#include "shard/exec/evict.h"
 
 /* The agent's limits. What is below them can be spread again in a few seconds. */
 #define KEYS_MAX 200000u
 #define BYTES_MAX (128u << 20)
 #define MEMORY_SHARE 8u
-#define SHORT_MEMORY_SHARE 64u /* On a node that is three quarters full, and will refuse writes. */
+#define SHORT_MEMORY_SHARE 64u /* On a node that is three quarters full, and has evicted nothing. */
 #define GROWTH_SHARE 32u
 #define CROWD_KEYS_MIN 16u /* Spreading fewer keys would hardly help. */
 #define UNBALANCING_KEYS_MIN 10000u
@@ -39,7 +40,7 @@ static uint64_t memory_limit(void)
 struct db_slot_stats crowding_limit(void)
 {
     uint64_t limit = memory_limit();
-    bool is_short = node.shared.evict.order == EVICT_NOTHING &&
+    bool is_short = !shard_node_is_full_cache(&node.workers[0]->shard) &&
                     db_tier(node.workers[0]->shard.ks) == NULL &&
                     budget_use().lasting > limit / 4 * 3;
     return (struct db_slot_stats){

@@ -139,6 +139,16 @@ def test_the_keys_of_each_entity_stay_together_and_the_entities_spread(cluster, 
     assert crossings(cluster, turn) == 0 and all(node.call("DBSIZE") > 10 for node in cluster.nodes) and is_spread(cluster, "app:cache:")
 
 
+def test_a_key_that_is_only_watched_joins_those_that_are_written(cluster):
+    def turn():
+        session = f"session:{next(NUMBERS) % 50}"
+        return [("WATCH", f"{session}:counter"), *transaction(("RPUSH", f"{session}:messages", 1))]
+
+    drive(cluster.nodes[0], turn)
+    await_together(cluster, turn)
+    assert sorted(listed(cluster.nodes[0])["rules"]) == [b"session:{*}:counter", b"session:{*}:messages"]
+
+
 def test_a_queue_gets_the_narrowest_rule_and_a_cache_or_a_data_set_none(cluster):
     front, other, _ = cluster.nodes
 
@@ -215,6 +225,24 @@ def test_what_fills_a_node_is_spread_again_and_costs_no_write(has_keys):
         assert listed(front)["wanted"] == [] and crossings(small, request) > 0
         client.call("FLUSHALL")
         soon(lambda: let_pass(1, "paces the load") or drive(front, request, 1) or crossings(small, request) == 0)
+
+
+def test_fixed_names_come_together_in_a_cache_that_is_full():
+    with placing(3, "--maxmemory", "40mb", "--maxmemory-policy", "allkeys-lru") as full, one_address(full.nodes[0]) as client:
+        for _ in range(24):
+            client.pipeline([("SETRANGE", f"page:{next(NUMBERS)}", 20000, "x") for _ in range(300)])
+        drive(full.nodes[0], lambda: sets("shop:"))
+        await_together(full, lambda: sets("shop:"))
+
+
+def test_a_policy_that_finds_nothing_to_evict_does_not_count_as_room():
+    with placing(3, "--maxmemory", "24mb", "--maxmemory-policy", "volatile-lru") as small, one_address(small.nodes[0]) as client:
+        drive(small.nodes[0], lambda: job("q:"))
+        await_together(small, lambda: job("q:"))
+        tags = {client.call("CLUSTER", "KEYSLOT", n) * 3 // 16384: n for n in range(20)}
+        client.pipeline([("SETRANGE", f"{{{tag}}}{n}", 60000, "x") for tag in tags.values() for n in range(310)])
+        client.pipeline([("SETRANGE", f"q:job:{next(NUMBERS)}", 60000, "x") for _ in range(20)])
+        await_rules(small, [])
 
 
 def test_a_large_key_stays_and_the_others_come_to_it():
