@@ -148,17 +148,30 @@ static bool counts_id(struct request_keys *r, struct bytes id)
     return false;
 }
 
+/* A word that begins all ids belongs into the rule: shop:customer{*}: leaves shop:cache: alone. */
+static bool shares_first_word(struct key k, struct bytes id, bool is_wide, uint32_t variety)
+{
+    size_t at = next_word(id, 0);
+    if (at == 0 || has_digit(bytes_view(id.data, at))) return false;
+    const struct tally *rule = aim_at_id(&k, bytes_view(id.data + at, id.len - at), is_wide);
+    return rule != NULL && rule->variety == variety;
+}
+
 static bool is_entity_id(struct request_keys *r, struct bytes id)
 {
+    bool may_narrow = false, is_fixed = false;
     EACH_KEY (k, r) {
         const struct tally *rule = aim_at_id(k, id, true);
-        if (rule == NULL || rule->variety < ENTITIES_MIN) rule = aim_at_id(k, id, false);
+        bool is_wide = rule != NULL && rule->variety >= ENTITIES_MIN;
+        if (!is_wide) rule = aim_at_id(k, id, false);
         if (rule == NULL || rule->variety < ENTITIES_MIN) return false;
+        may_narrow |= shares_first_word(*k, id, is_wide, rule->variety);
+        is_fixed |= k->match.rule.reach > 0 || k->rule.len == 0; /* The id is hashed already. */
         if (k->match.rule.reach == 0 || rule_is_for_one_slot(k->match.rule.text)) continue;
         if (!bytes_equal(k->match.tag, id)) return false;
         k->rule = rule_text_of(k->is_foreign ? BYTES_LIT("") : k->match.rule.text);
     }
-    return true;
+    return is_fixed || !may_narrow;
 }
 
 static bool any_id(struct request_keys *r, bool (*test)(struct request_keys *r, struct bytes id))

@@ -127,6 +127,7 @@ def test_fixed_names_get_no_rule_and_a_later_request_adds_to_them(cluster):
 @pytest.mark.parametrize("names, rules", [
     (["app:%s:meta", "app:%s:log"], ["app:{*}:meta", "app:{*}:log"]),
     (["app:session:%s", "app:session:%s:messages", "unread_%s"], ["app:session:{*}:messages", "app:session:{*}", "unread_{*}"]),
+    (["app:customer_%s:wait", "app:customer_%s:17"], ["app:customer_{*}:"]),
     (["s_%s", "s_%s_log"], ["s_{*}_log", "s_{*}"]),
     (["%s", "app:inbox:%s", "x:{app:lock:%s}"], ["app:inbox:{*}", "app:lock:{*}"])])
 def test_the_keys_of_each_entity_stay_together_and_the_entities_spread(cluster, names, rules):
