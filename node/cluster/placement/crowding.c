@@ -138,7 +138,8 @@ void crowding__follow_growth(struct worker *w)
 
 bool crowding_watch(bool on)
 {
-    bool is_done = is_on = on;
+    bool is_done = on;
+    is_on = on;
     if (on) module_use(MODULE_placement);
     (void)pthread_mutex_lock(&lock);
     for (uint32_t i = 0; i < node.shards; i++)
