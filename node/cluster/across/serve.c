@@ -39,7 +39,7 @@ struct message {
     uint64_t layout;     /* The argument of ITEM_ALL, or 0 if there is no such item. */
     struct bytes peers;  /* The arguments of ITEM_VOTE. The peers are empty if there is none. */
     uint64_t map_version;
-    bool follows_links, has_peeked, adopts;
+    bool follows_links, has_peeked, adopts, flushes;
     bool lacks_turn;    /* Its workspace has had its share of this node's time. */
     uint8_t item_flags; /* The flags of the item that is running. */
     enum status status;
@@ -494,6 +494,7 @@ static enum status admit_items(struct message *m, const struct worker *w)
     if (!is_serving(w) || (fence_is_up() && m->layout != 0)) return STATUS_LATER;
     if (m->layout != 0 && (m->layout != peer__layout(w->map) || !migration_is_adopted(w)))
         return STATUS_LATER;
+    if (m->flushes && migration_delays_flush(w)) return STATUS_LATER;
     enum status status = m->head.flags & HEAD_IN_TXN ? STATUS_YES : admit_part(m, w);
     if (status != STATUS_YES) return status;
     if (m->lacks_turn) return STATUS_BUSY;
@@ -777,6 +778,7 @@ static bool survey_item(struct message *m, const struct item *item, struct key_l
                     at[i] == (uint32_t)rq.spec->keys.first ? rq.key
                                                            : db_key(item->db, rq.argv[at[i]]),
                     guests);
+        m->flushes |= count == 0 && (rq.spec->flags & CMD_WRITE);
         return count > 0 || (m->layout != 0 && route__covers_all_keys(rq.spec));
     }
     return true;

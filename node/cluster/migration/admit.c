@@ -12,6 +12,7 @@
 #define TRY_AGAIN "TRYAGAIN Multiple keys request during rehashing of slot"
 #define NOT_LOCAL "Script attempted to access a non local key in a cluster node"
 #define NO_FLUSH "Slots of this node are being migrated: wait, or send CLUSTER CANCELSLOTMIGRATIONS"
+#define FLUSH_WAITS_MS 5000u
 
 struct keys { /* The keys of a request. For EXEC, this covers all queued commands. */
     struct worker *worker;
@@ -198,6 +199,13 @@ static bool scans_frozen_slot(const struct migration_worker *s, const struct req
            s->state[slot_of_key(rq->argv[1])] == SLOT_FROZEN;
 }
 
+bool migration_delays_flush(const struct worker *w)
+{
+    const struct migration_worker *s = migration__of(w);
+    return (s->exports || s->imports) &&
+           reactor_mono_ms(&w->shard.reactor) < s->began_ms + FLUSH_WAITS_MS;
+}
+
 enum migration_verdict migration_admit(struct conn *c, const struct request *rq)
 {
     assert(worker_is_self(c->worker) && migration_moving[c->worker->index]);
@@ -208,6 +216,7 @@ enum migration_verdict migration_admit(struct conn *c, const struct request *rq)
                                : (rq->spec->traits & TRAIT_BEGINS_MULTI)))
         migration_asking(c); /* ASKING covers the whole transaction. */
     struct keys k = keys_of(c, rq, NULL);
+    if (k.flushes && migration_delays_flush(c->worker)) return hold(c, rq);
     if (k.flushes && (s->exports || s->imports)) return refuse(c, rq, "ERR " NO_FLUSH);
     if (k.undeclared && s->freezes) return hold(c, rq);
     if (k.count == 0 && counts_too_early(s, rq)) return hold(c, rq);

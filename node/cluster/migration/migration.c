@@ -112,6 +112,7 @@ static void read_migrations(struct migration_worker *s)
 {
     bool imported = s->imports;
     assert(!imported || atomic_load(&node.shared.key_holds) > 0);
+    if (!s->exports && !s->imports) s->began_ms = reactor_mono_ms(&worker_self()->shard.reactor);
     s->exports = s->imports = s->freezes = false;
     EACH_MIGRATION (m, s->map) {
         bool source = migration__is_ours(s, m->source), frozen = m->state == TOPO_MIG_SWITCH;

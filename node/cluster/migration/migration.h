@@ -49,6 +49,8 @@ bool migration_is_adopted(const struct worker *w);
  * the slot that way. */
 bool migration_is_importing(const struct worker *w, uint16_t slot);
 bool migration_is_migrating(const struct worker *w, uint16_t slot);
+/* A flush cannot run during a move. It waits for a short one, as the agent's are, and is then refused. */
+bool migration_delays_flush(const struct worker *w);
 /* Returns why a command called by a script may not run, or NULL. */
 const char *migration_refuses_script(struct worker *w, const struct request *rq);
 

@@ -21,7 +21,8 @@ struct migration_worker {
     /* This group's role in atomic migrations. `freezes`: it is the source, and the slots are
      * frozen. */
     bool exports, imports, freezes;
-    bool gives; /* This node is the primary, and a slot is leaving it in either way. */
+    uint64_t began_ms; /* Since when it has exported or imported. */
+    bool gives;        /* This node is the primary, and a slot is leaving it in either way. */
     uint8_t state[SLOT_COUNT]; /* An enum slot_state for each slot. */
     /* Clients whose request is postponed, waits for a slot's lock (its "turn"), or was admitted
      * under an older map and is still in flight. */

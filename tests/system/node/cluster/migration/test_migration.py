@@ -313,6 +313,21 @@ def test_a_target_refuses_damaged_effects(cluster):
     soon(lambda: count_in(target, 0) == 0)
 
 
+@pytest.mark.parametrize("capability", ["node", "proxy"])
+def test_a_flush_waits_for_a_short_move(cluster, capability):
+    source, target = sides(cluster, 0)
+    with source.client() as client:
+        client.call("CLIENT", "CAPA", capability)
+        client.call("SET", TAGS[0], 1)
+        target.call("CLIENT", "PAUSE", 600000, "WRITE")
+        begin(source, target, 0, 0)
+        client.send(encode(["FLUSHDB"]))
+        let_pass(0.2, "the flush meets the move")
+        target.call("CLIENT", "UNPAUSE")
+        assert client.read_raw() == b"+OK\r\n" and outcome(source) == b"success"
+    soon(lambda: target.call("EXISTS", TAGS[0]) == (capability == "node"))
+
+
 def test_a_target_without_memory_fails_the_migration(cluster):
     source, target = sides(cluster, 0)
     source.call("SET", TAGS[0], "stays")
