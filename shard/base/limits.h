@@ -16,7 +16,6 @@
 /* Limits on the work in one event-loop iteration of a shard. */
 #define ITERATION_CONN_BYTES_MAX (64u << 10)
 #define ITERATION_CONN_COMMANDS_MAX 512u
-#define ITERATION_COMMANDS_MAX 4096u /* The size of one event-loop iteration's array of requests. */
 #define ITERATION_BUDGET_US 1000u
 #define TASK_SLICE_US 50u
 /* With this much unsent output, a connection's memory is checked. */

@@ -16,7 +16,6 @@
 #include "shard/base/minmax.h"
 #include "shard/rt/sock.h"
 
-#define TIGHT_KEEP_BYTES (512u << 10)
 #define DATA_BYTES_MAX (16u << 20)
 #define CHANNELS_MAX (1u << 24)
 #define KEEP_BYTES (64u << 10)

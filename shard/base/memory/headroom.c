@@ -123,12 +123,6 @@ uint64_t headroom_left(void)
     return minus(usable_bytes(), live + waste);
 }
 
-uint64_t headroom_measure_waste(void)
-{
-    look();
-    return minus(waste, kernel_bytes);
-}
-
 bool headroom_has(size_t more)
 {
     if (granted == 0) return true;

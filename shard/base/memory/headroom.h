@@ -27,9 +27,8 @@ bool headroom_fits_pages(size_t more);
 bool headroom_fits_block(size_t more);
 /* Returns about how much headroom_has() would grant, at the same cost. */
 uint64_t headroom_left(void);
-/* Asks the kernel, and returns the resident memory that is not allocated. */
-uint64_t headroom_measure_waste(void);
-uint64_t headroom_waste_lately(void); /* The same at the last reading. It is cheap. */
+/* Returns the resident memory that was not allocated at the last reading. */
+uint64_t headroom_waste_lately(void);
 /* Returns the headroom that tenants and backlogs leave alone, because all threads together may
  * allocate that much before they next ask. */
 uint64_t headroom_reserve(void);
