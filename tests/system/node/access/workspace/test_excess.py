@@ -17,6 +17,7 @@ from moonlib.container import in_container
 from moonlib.released import LEVEL_3, released_binary
 from moonlib.resp import Disconnected, ReplyError, encode
 from moonlib.server import start_moon, start_process
+from moonlib.setups import crossing
 from moonlib.together import let_pass, together, until
 from moonlib.workspaces import MODES, Workspace, refusal
 
@@ -685,6 +686,7 @@ def test_the_indexes_of_a_costly_document_resume_together(remedy):
 
 
 @pytest.mark.parametrize("quota", ["3mb", 0], ids=["quota", "no quota"])
+@pytest.mark.full
 def test_the_indexes_of_a_graph_stop_at_the_limit_on_every_copy(tmp_path, quota):
     labels, text, args = [f"L{i}" for i in range(200)], words(30_000), CACHE if quota else []
     capped = ["prlimit", f"--as={250 << 20}", "--core=0"]
@@ -904,8 +906,7 @@ def test_a_directory_in_which_the_previous_release_ends_at_each_start_opens(tmp_
         assert c.call("HSTRLEN", "d", "t") > 250_000
 
 
-@pytest.mark.parametrize("shards", [1, 2])
-@pytest.mark.parametrize("copy", ["restart", "replica"])
+@pytest.mark.parametrize("copy, shards", crossing(["restart", "replica"], [1, 2]))
 def test_indexes_give_way_to_the_keys_that_are_loaded_after_them(tmp_path, copy, shards):
     """With two shards, the document is on one and the other keys are on the other."""
     names, capped = [f"i{i}" for i in range(30)], ["prlimit", f"--as={(200 + 50 * shards) << 20}", "--core=0"]

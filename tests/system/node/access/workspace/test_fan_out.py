@@ -95,6 +95,7 @@ def test_the_calls_of_a_script_do_not_pile_up_for_a_monitor(tenant):
 
 
 @pytest.mark.parametrize("tenant", [(16, 1000)], ids=["16 shards"], indirect=True)
+@pytest.mark.full
 def test_the_scripts_of_all_shards_share_the_room_for_their_effects(tenant):
     clients = [tenant.client() for _ in range(24)]
     for i, c in enumerate(clients):
@@ -102,6 +103,7 @@ def test_the_scripts_of_all_shards_share_the_room_for_their_effects(tenant):
     assert all(c.read_raw().startswith(b"-OOM") for c in clients)
 
 
+@pytest.mark.full
 def test_the_unread_replies_of_several_workspaces_stay_near_their_limits(tenant):
     deaf = []
     for each in [tenant, *[Workspace(tenant.server, "BYTES", "1mb") for _ in range(4)]]:

@@ -4,6 +4,7 @@ import pytest
 from moonlib.container import in_container, peak_bytes
 from moonlib.resp import ReplyError, encode
 from moonlib.server import start_moon, start_process
+from moonlib.setups import FULL
 from moonlib.together import until
 from moonlib.workspaces import MODES, Workspace
 
@@ -355,7 +356,7 @@ def test_a_full_sync_offloads_values_to_make_room_for_history():
         c.call("TEMPORAL.RETAIN", "", 10**9)
         for key in range(700):
             until(lambda key=key: c.pipeline([("SET", key, bytes(100_000)), ("DEL", key)]) == [b"OK", 1])
-        for _ in range(4):
+        for _ in range(4 if FULL else 1):
             with start("--replicaof", "127.0.0.1", node.port) as replica:
                 until(lambda replica=replica: "after a full sync" in replica.log_tail())
                 assert peak_bytes(replica) < limit

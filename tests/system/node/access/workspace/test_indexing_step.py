@@ -6,6 +6,7 @@ import pytest
 
 from moonlib.resp import encode
 from moonlib.server import start_process
+from moonlib.setups import usually
 from moonlib.together import until
 from moonlib.workspaces import Workspace
 
@@ -45,20 +46,24 @@ def create_slow_indexes(node, c, seconds):
     return count
 
 
-@pytest.mark.parametrize("write", [("JSON.SET", "new", "$", HAYSTACK), ("JSON.SET", "old", "$.n", 2), ("DEL", "old")], ids=["add", "change", "delete"])
+WRITES = {"add": ("JSON.SET", "new", "$", HAYSTACK), "change": ("JSON.SET", "old", "$.n", 2), "delete": ("DEL", "old")}
+
+
+@pytest.mark.parametrize("write", usually("change", of=WRITES))
 def test_nor_do_all_indexes_search_a_large_document_for_small_values(write):
     with start_process(shards=1, args=["--workspace-time-share", 100]) as node:
         c = Workspace(node, "BYTES", "256mb").client()
         c.call("FT.CREATE", "light", "ON", "JSON", "SCHEMA", "$.n", "AS", "n", "NUMERIC")
         c.call("JSON.SET", "old", "$", HAYSTACK)
         count = create_slow_indexes(node, c, seconds=3)
-        c.call(*write)
+        c.call(*WRITES[write])
         log = node.log_tail()
         assert "too many indexes read" in log and "light is suspended" not in log
         for name in (0, count - 1):
             await_all_documents(c, name)
 
 
+@pytest.mark.full
 def test_nor_many_small_documents_that_one_command_deletes():
     with start_process(shards=1, args=["--workspace-time-share", 100]) as node:
         c = Workspace(node, "BYTES", "256mb").client()

@@ -6,6 +6,7 @@ import pytest
 
 from moonlib.resp import encode
 from moonlib.server import start_moon, start_process
+from moonlib.setups import crossing
 from moonlib.together import until
 from moonlib.workspaces import Workspace
 
@@ -20,8 +21,7 @@ LONG = {
 }
 
 
-@pytest.mark.parametrize("shards", [1, 4])
-@pytest.mark.parametrize("kind", LONG)
+@pytest.mark.parametrize("kind, shards", crossing(LONG, [4, 1]))
 def test_an_operator_is_served_between_the_long_commands_of_a_pool(kind, shards):
     with start_process(shards=shards, args=["--busy-reply-threshold", 100, "--shard-threads", "all"]) as node:
         hog = Workspace(node)
