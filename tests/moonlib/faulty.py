@@ -37,6 +37,9 @@ class Faulty:
         `rename` or `create`."""
         self.order.write_text(f"die {call} {word}\n")
 
+    def let_one_call_pass(self):
+        self.order.with_suffix(".pass").touch()
+
     def heal(self):
         self.order.unlink(missing_ok=True)
 

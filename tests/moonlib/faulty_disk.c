@@ -8,6 +8,8 @@
  *   stall log-1-0- like hang, but buffered writes block their thread too
  *   fail log-1-0-  calls fail with EIO
  *
+ * If a file of that name with the ending `.pass` appears, one blocked call removes it and goes on.
+ *
  * With `die 7 log-` the process is killed before its seventh call that changes such a file or its
  * name. With `die 7 unlink` it is killed before it removes its seventh file. `die` must be in the
  * file when the process starts. */
@@ -55,6 +57,13 @@ static void may_die(const char *call, const char *name)
     if (last > 0 && meant && atomic_fetch_add(&calls, 1) + 1 >= last) kill(getpid(), SIGKILL);
 }
 
+static bool takes_pass(void)
+{
+    char path[512];
+    snprintf(path, sizeof path, "%s.pass", getenv("MOON_FAULT"));
+    return unlinkat(AT_FDCWD, path, 0) == 0;
+}
+
 /* Returns true if the call must fail. */
 static int fails(int fd, int may_hang)
 {
@@ -71,7 +80,7 @@ static int fails(int fd, int may_hang)
             errno = EIO;
             return 1;
         }
-        if (what == 'h' && !may_hang) return 0;
+        if ((what == 'h' && !may_hang) || takes_pass()) return 0;
         usleep(2000);
     }
 }

@@ -1,5 +1,6 @@
 """Tests nodes that still send heartbeats but serve no clients, and replicas that stop (docs/operating/failover.md)."""
 import os
+import select
 import signal
 import time
 
@@ -7,7 +8,9 @@ import pytest
 
 from moonlib.cluster import soon, start_cluster
 from moonlib.faulty import fixture_library  # noqa: F401
+from moonlib.group_replication import reader
 from moonlib.groups import ask, group_info, groups_of, hand_over, in_sync, set_mode
+from moonlib.resp import encode
 
 ENDLESS = b"*3\r\n$4\r\nEVAL\r\n$17\r\nwhile true do end\r\n$1\r\n0\r\n"
 
@@ -124,6 +127,24 @@ def test_without_the_async_lease_primaries_serve_while_they_hear_each_other():
         for node in primaries[1:]:
             node.signal(signal.SIGSTOP)
         soon(lambda: group_info(primaries[0])["state"] == "no-lease")
+
+
+def test_a_primary_without_a_lease_neither_answers_nor_vouches_for_its_replica():
+    """The other replica and two more voters fall silent. For all that the first two nodes know, these have chosen a new primary."""
+    with start_cluster(primaries=1, replicas=2, args=["--enable-debug-command", "yes"]) as cluster:
+        group = list(cluster.nodes)
+        voters = [cluster.add(), cluster.add()]
+        cluster.settle()
+        ask(group, "SET", "key", "old")
+        primary, near, far = in_sync(group)
+        with reader(near, "MAXLAG", 2000) as bounded, primary.client() as admitted:
+            soon(lambda: bounded.call_raw("GET", "key") == b"$3\r\nold\r\n")
+            for node in (far, *voters):
+                node.signal(signal.SIGSTOP)
+            admitted.send(encode(["GET", "key"]) + encode(["DEBUG", "SLEEP", 2]))  # The reply to GET is sent after the sleep.
+            soon(lambda: group_info(primary)["state"] == "no-lease")
+            assert not select.select([admitted.socket], [], [], 5)[0] or b"old" not in admitted.socket.recv(100)
+            soon(lambda: bounded.call_raw("GET", "key").startswith(b"-"))
 
 
 def test_a_replica_that_does_not_know_its_group_yet_takes_a_token():

@@ -7,10 +7,12 @@ import time
 
 import pytest
 
+from moonlib.pair import DEBUG
 from moonlib.resp import ReplyError, encode, parse, to_python
 from moonlib.server import start_moon, start_oracle
 from moonlib.setups import usually
-from moonlib.together import let_pass, until
+from moonlib.together import let_pass, until, until_at_rest
+from moonlib.workspaces import MODES, Workspace
 
 MIB = 1 << 20
 SLACK = 1 << 16  # This allows for the reply that is being written.
@@ -108,6 +110,39 @@ def test_only_keys_with_an_expiry_go():
         assert c.call("DEL", "k0") == 1  # A command that frees memory is never refused.
         c.call("CONFIG", "SET", "maxmemory-policy", "allkeys-random")
         write(c, range(10_000, 20_000))
+
+
+@pytest.mark.parametrize("policy", usually("volatile-lru", "allkeys-random", of=POLICIES))
+@pytest.mark.parametrize("limited", ["node", *MODES])
+def test_keys_that_must_stay_are_spared_among_their_neighbours(limited, policy):
+    """A victim is sampled from the node or from a workspace, or lies next to another one in memory. Each way must spare the same keys."""
+    with start_moon(shards=1, args=[*DEBUG, "--maxmemory", "1gb", "--maxmemory-policy", policy]) as node, node.client() as admin:
+        ws = None if limited == "node" else Workspace(node, limited, "KEYS", 4001)
+        c, prefix = (ws.client(), ws.prefix) if ws else (node.client(), b"")
+        blessed, locked, lasting = ([f"k{i}" for i in range(first, 4000, 40)] for first in (0, 1, 2))
+        c.pipeline([("MQ", "CREATE", "queue"), ("EXPIRE", "queue", 10000)])
+        write(c, range(4000), "x" * 100, "EX", "10000")
+        c.pipeline([*(("BLESS", "SET", key, "NO-EVICT") for key in blessed), *(("PERSIST", key) for key in lasting)])
+        admin.pipeline([("DEBUG", "LOCK-KEY", prefix + key.encode(), 1) for key in locked])
+        if not ws:
+            admin.call("CONFIG", "SET", "maxmemory", counted(admin))
+        write(c, range(4000, 10000), "x" * 100, "EX", "10000")
+        assert int(info(admin)["evicted_keys"]) > 3000
+        admin.call("CONFIG", "SET", "maxmemory", 0)
+        admin.pipeline([("DEBUG", "LOCK-KEY", prefix + key.encode(), 0) for key in locked])
+        assert [c.call("EXISTS", *keys) for keys in (blessed, locked, ["queue"])] == [100, 100, 1]
+        assert policy.startswith("allkeys") or c.call("EXISTS", *lasting) == 100
+
+
+def test_nothing_is_evicted_during_a_pause_or_inside_a_transaction():
+    with start_moon(shards=1, appendonly="yes", args=["--maxmemory-policy", "allkeys-random"]) as node, node.client() as c:
+        write(c, range(1000))
+        c.pipeline([("CLIENT", "PAUSE", 60000, "WRITE"), ("CONFIG", "SET", "maxmemory", 1)])
+        until_at_rest(node.pid)
+        assert c.pipeline([("DBSIZE",), ("CONFIG", "SET", "maxmemory", 0), ("CLIENT", "UNPAUSE")])[0] == 1000
+        c.call("CONFIG", "SET", "maxmemory", counted(c))
+        before, *_, after = c.pipeline([("MULTI",), ("DBSIZE",), *(("SET", i, "x" * 1000) for i in range(100)), ("DBSIZE",), ("EXEC",)])[-1]
+        assert after == before + 100
 
 
 def test_the_soonest_go_first():

@@ -87,6 +87,39 @@ def test_a_commit_judges_its_writes_again(node, write, change, commits):
     assert say(node.root, "EXISTS app:k") == commits
 
 
+@pytest.mark.parametrize(("begin", "end"), [("TXN BEGIN", "TXN COMMIT"), ("MULTI", "EXEC")])
+@pytest.mark.parametrize(("write", "loses", "keeps"), [
+    ("SET app:k 1", "db=0", "db=1"), ("MSET app:k 1 b 1", "resetkeys ~app:*", "resetkeys ~app:* ~b"),
+    ("SET app:k 1 GET", "resetkeys %W~*", "resetkeys %RW~app:*"), (f"SET app:{'k' * 99} 1", "resetkeys ~b", "resetkeys ~app:*")])
+def test_a_commit_is_judged_by_the_database_and_all_keys_of_its_writes(node, begin, end, write, loses, keeps):
+    for change in loses, keeps:
+        app = user(node, "app", "~* +@all")
+        for line in "SELECT 1", begin, write:
+            say(app, line)
+        say(node.root, "ACL SETUSER app " + change)
+        assert (b"NOPERM" in app.call_raw(*end.split())) == (change == loses)
+        assert node.root.pipeline([("SELECT", 1), ("EXISTS", write.split()[1])])[1] == (change == keeps)
+
+
+def test_reset_takes_everything_from_a_user(node):
+    say(node.root, "ACL SETROLE all ~* &* +@all")
+    say(node.root, f"ACL SETUSER old on >pw ~k &c +get +select|1 db=1 (~* +set) role=all skip-sanitize-payload workspace={Workspace(node).id.decode()}")
+    say(node.root, "ACL SETUSER old reset")
+    say(node.root, "ACL SETUSER new")
+    assert say(node.root, "ACL GETUSER old") == say(node.root, "ACL GETUSER new")
+    assert say(node.root, "ACL DRYRUN old GET k") != b"OK"
+
+
+def test_a_connection_takes_nothing_that_it_has_begun_into_a_workspace(node):
+    """It would go on seeing the keys and messages of others."""
+    ws = Workspace(node)
+    for line in "CLIENT TRACKING ON BCAST", "SUBSCRIBE c", "PSUBSCRIBE *", "SSUBSCRIBE c", "WATCH k", "TXN BEGIN":
+        with node.client(resp=3) as c:
+            c.call_raw(*line.split())
+            assert c.call_raw("WS", "AUTH", ws.id).startswith(b"-"), line
+            assert c.pipeline([("RESET",), ("WS", "AUTH", ws.id)])[1] == b"OK"
+
+
 @pytest.mark.parametrize(("listen", "change"), [
     ("MONITOR", "-monitor"), ("SUBSCRIBE a", "-@pubsub"), ("PSUBSCRIBE *", "workspace={}"), ("MONITOR", "workspace={}"), ("BLPOP k 0", "workspace={}")])
 def test_a_listener_that_loses_its_right_is_disconnected(node, listen, change):

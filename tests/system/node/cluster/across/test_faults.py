@@ -124,6 +124,29 @@ def test_a_restart_within_a_flush(bare, step, victims):
     bare.wait_ok()
 
 
+def test_a_part_that_is_rebuilt_applies_each_effect_in_its_database(bare):
+    *primaries, front = bare.nodes
+    writes = ["SET {%s}s v PXAT 9999999999999", "HSET {%s}h f v", "RPUSH {%s}l a b", "DEL {%s}1 {%s}2", "RENAME {%s}3 {%s}4"]
+    reads = ["PEXPIRETIME {%s}s", "HGET {%s}h f", "LLEN {%s}l", "EXISTS {%s}1 {%s}2 {%s}3", "GET {%s}4"]
+
+    def on_all_nodes(db, lines):
+        return [("SELECT", db), *(line.replace("%s", key).split() for key in KEYS for line in lines)]
+
+    with front.client() as c:
+        c.pipeline(on_all_nodes(3, ["MSET {%s}1 1 {%s}2 2 {%s}3 3"]))
+        client = hold_at("APPLY", front, primaries, on_all_nodes(3, writes))
+        for node in primaries:
+            node.kill()
+            node.start()
+        front.call("DEBUG", "HOLD-COMMITS", "NONE")
+        assert client.read_raw().startswith(b"*")
+        soon(lambda: is_idle(bare.nodes))
+        bare.wait_ok()
+        count_of(front)
+        assert c.pipeline(on_all_nodes(3, reads))[1:] == [9999999999999, b"v", 2, 0, b"3"] * 3
+        assert c.call("FLUSHDB") == b"OK" and c.pipeline(on_all_nodes(0, reads))[1:] == [-2, None, 0, 0, None] * 3
+
+
 def test_the_reply_is_certain_although_the_home_was_lost_in_its_decision(bare):
     *primaries, front = bare.nodes
     before = count_of(front)
@@ -454,3 +477,26 @@ def test_the_records_of_version_1_are_read(tmp_path):
         assert sorted(prepared) == [0, 1, 1] and len(b"".join(decided)) == 16
         for client, key in zip(clients, KEYS, strict=True):
             assert client.call("BACKUP.FINISH", b"".join(decided))[1] == 0 and client.call("GET", key) == b"6"
+
+
+@pytest.mark.parametrize("event", ["move", "handover", "restart"])
+def test_a_watch_does_not_outlive_the_primary_of_its_key(event):
+    """The key is changed at its new primary, where nobody watches it."""
+    with start_cluster(primaries=3, appendonly="yes", args=PROXY) as cluster:
+        front, other, owner = cluster.primaries
+        group = [owner, cluster.add(owner)] if event == "handover" else [owner]
+        cluster.settle()
+        in_sync(group)
+        watchers = [front.client() for _ in range(3)]
+        for client, keys in zip(watchers, (KEYS, KEYS[1:], KEYS[2:]), strict=True):
+            client.call("WATCH", *keys)
+        if event == "move":
+            move_slots(owner, other, slot_of(KEYS[2]), slot_of(KEYS[2]))
+        elif event == "handover":
+            hand_over(group[1])
+        else:
+            owner.kill()
+            owner.start()
+        soon(lambda: not front.error("SET", KEYS[2], "changed"))
+        for client in watchers:
+            assert client.pipeline([("MULTI",), ("SET", KEYS[0], 1), ("SET", KEYS[1], 1), ("EXEC",)])[-1] is None

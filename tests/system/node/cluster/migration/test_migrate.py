@@ -25,6 +25,10 @@ def test_all_keys_move(source, target):
         assert same(contents(there), held) and c.call("DBSIZE") == len(held)
         with pytest.raises(ReplyError, match="Target instance replied with error: BUSYKEY"):
             c.call("MIGRATE", "127.0.0.1", to_node.port, "long", 0, 60000)
+        there.call("DEL", "long")
+        with pytest.raises(ReplyError, match="BUSYKEY"):
+            c.call("MIGRATE", "127.0.0.1", to_node.port, "", 0, 60000, "KEYS", *keys)
+        assert set(c.call("KEYS", "*")) == set(keys) - {b"long"}, "only what the target has taken is deleted"
         assert c.call("MIGRATE", "127.0.0.1", to_node.port, "", 0, 60000, "REPLACE", "KEYS", "nothing", *keys) == b"OK"
         assert same(contents(there), held) and c.call("DBSIZE") == 0
         assert c.call("MIGRATE", "127.0.0.1", to_node.port, "", 0, 60000, "KEYS", *keys) == b"NOKEY"

@@ -5,6 +5,7 @@ import random
 import socket
 import subprocess
 import threading
+import time
 
 import pytest
 
@@ -251,6 +252,18 @@ def visible_keys(node):
     assert set(keys) == set(node.call("KEYS", "*")) and len(set(keys)) == node.call("DBSIZE")
     assert set(node.connection.pipeline([("RANDOMKEY",)] * 50)) <= {*keys, None}
     return set(keys)
+
+
+def test_staged_keys_neither_expire_nor_are_evicted(cluster):
+    """The source may have removed a TTL in time, and that change is still on its way."""
+    target = sides(cluster, 0)[1]
+    with stuck_migration(cluster, target) as name:
+        keys, when = [f"{TAGS[0]}{i}" for i in range(50)], str(int(time.time() * 1000) + 100)
+        target.call("CLUSTER", "IMPORTSLOTS", name, "EFFECTS", b"".join(unit(1, key, "v", "PXAT", when) for key in keys))
+        target.call("CONFIG", "SET", "maxmemory-policy", "volatile-random", "maxmemory", 1)
+        let_pass(0.6, "the keys may expire, or be evicted")
+        target.call("CONFIG", "SET", "maxmemory-policy", "noeviction", "maxmemory", 0)
+        assert count_in(target, 0) == len(keys)
 
 
 def test_staged_keys_are_hidden(cluster):

@@ -424,6 +424,37 @@ def test_the_policy_is_changed_after_a_log_failed(faulty, shards, before):
             assert c.call_raw("SET", key, "x").startswith(b"-MISCONF")
 
 
+def test_a_sync_releases_only_the_replies_that_it_covers(faulty):
+    """Each pipeline begins with a read that waits for the first write, and ends with a write that needs the next sync."""
+    f = faulty(2, "always", DEBUG)
+    pair = Pair(f.node)
+    first, *later = (pair.on(shard) for shard in (0, 0, 1))
+    first.call("SET", pair.a, 0)
+    f.order.write_text(f"hang {min(f.folder.rglob('log-*-00-*')).name}\n")  # The next segments are prepared as usual.
+    first.send(encode(["INCR", pair.a]))
+    until_at_rest(f.node.pid)
+    for c in later:
+        c.send(encode(["EXISTS", pair.a]) + encode(["SET", pair.a2, 1]))
+    until_at_rest(f.node.pid)
+    f.let_one_call_pass()
+    assert first.read_raw() == b":1\r\n"
+    until_at_rest(f.node.pid)
+    for c in later:
+        assert not has_reply(c) or c.socket.recv(100, socket.MSG_PEEK) == b":1\r\n"
+    f.heal()
+    assert all(c.read_raw() + c.read_raw() == b":1\r\n+OK\r\n" for c in later)
+
+
+def test_waitaof_waits_for_the_sync_of_every_shard(faulty):
+    f = faulty(2, "everysec")
+    with f.node.client() as c:
+        for log, key in enumerate(keys_of(2)):
+            f.tell("hang", log=log)
+            assert c.pipeline([("SET", key, 1), ("WAITAOF", 1, 0, 50)]) == [b"OK", [0, 0]]
+            f.heal()
+        assert c.call("WAITAOF", 1, 0, 0) == [1, 0]
+
+
 def test_replies_of_both_protocols(faulty):
     """Held replies are replaced whole, whether they are maps, errors, nulls or nested arrays."""
     f = faulty(1, "always")

@@ -2,6 +2,7 @@
 families on them."""
 import contextlib
 import select
+import socket
 import struct
 
 import pytest
@@ -165,6 +166,23 @@ def test_in_sync_mode_no_reader_sees_a_deletion_that_a_failover_could_undo(group
         assert [client.read_raw() for client in readers] == [b"$-1\r\n", b":0\r\n", b":0\r\n", b"*0\r\n", b"$-1\r\n"]
 
 
+@pytest.mark.parametrize("reads", [1, 32, 100])  # A connection lists 32 slots, and then waits for all.
+def test_in_sync_mode_every_kind_of_write_waits_wherever_it_is_in_a_pipeline(group, reads):
+    primary, replica, proxy = group
+    set_mode([primary, replica], "sync")
+    others = [("GET", f"other{i}") for i in range(reads)]
+    for words in ([("INCRBY", "a", 777)], [("MULTI",), ("INCRBY", "b", 777), ("EXEC",)], [("EVAL", "return redis.call('incrby', 'c', 777)", 0)],
+                  [("TXN", "BEGIN"), ("SET", "d", 1), ("TXN", "COMMIT"), ("ECHO", 777)]):
+        for commands in ([*others, *words], [*words, *others]):
+            with primary.client() as client:
+                with proxy.stalled():
+                    client.send(b"".join(map(encode, commands)))
+                    soon(lambda: replication(primary)["flow_uncommitted_bytes"] > 0)
+                    assert are_silent(client) or b"777" not in client.socket.recv(1 << 16, socket.MSG_PEEK), words
+                assert b"777" in b"".join(client.read_raw() for _ in commands)
+            primary.call("FLUSHALL")
+
+
 def test_a_connection_may_ask_for_more_than_its_group(group, pair):
     primary, _, proxy = group
     with primary.client() as sync, primary.client() as fsync:
@@ -172,12 +190,13 @@ def test_a_connection_may_ask_for_more_than_its_group(group, pair):
         fsync.call("CLIENT", "DURABILITY", "sync-fsync")
         with proxy.stalled():
             send_write(primary, sync, "INCR", "a")
-            assert primary.call("INCR", "a") == 2 and are_silent(sync)
+            assert primary.call("INCR", "a") == 2 and are_silent(sync) and primary.call("WAIT", 1, 100) == 0
         assert sync.read_raw() == b":1\r\n"
         pair.disk.write_text("hang log-\n")
         try:
             send_write(primary, fsync, "INCR", "a")
             assert sync.call("INCR", "a") == 4 and are_silent(fsync)
+            assert sync.call("WAIT", 1, 0) == 1 and sync.call("WAITAOF", 0, 1, 100)[1] == 0
         finally:
             pair.disk.unlink()
         assert fsync.read_raw() == b":3\r\n" and fsync.call("FLUSHALL") == b"OK"
