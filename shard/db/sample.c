@@ -112,10 +112,10 @@ void db_sample_slot(const struct keyspace *ks, uint8_t db, uint16_t slot, bool e
     if ((expiring ? d->expires : d->keys) == 0) return;
     struct sample s = {
         .db = d, .rng = rng, .each = each, .ctx = ctx, .expiring = expiring, .want = want};
-    if (expiring || db_slot_count(ks, db, slot) <= LOOKS_MAX)
-        take_slots(&s, slot, slot + 1u);
-    else
-        take_scattered(&s, slot);
+    if (db_slot_count(ks, db, slot) > LOOKS_MAX) take_scattered(&s, slot);
+    if (s.found > 0) return;
+    s.looks = 0; /* The slot is small, or few of its keys have a TTL. */
+    take_slots(&s, slot, slot + 1u);
 }
 
 bool db_holds(const struct keyspace *ks, uint8_t db, uint16_t slot, uint64_t hash,

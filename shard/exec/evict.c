@@ -317,12 +317,18 @@ static uint8_t draw_database(struct shard *s)
     return (uint8_t)db;
 }
 
+/* True if the key is locked, and so must not be evicted. */
+static bool is_held(const struct shard *s, const struct candidate *c)
+{
+    return key_locks_hold(&s->locks, c->hash, record_key(c->record));
+}
+
 /* True if a key sampled earlier as an eviction candidate still exists, and has not become more
  * useful. */
 static bool is_still_victim(const struct shard *s, const struct candidate *c, int64_t now_ms)
 {
     const struct record *r = c->record;
-    if (!db_holds(s->ks, c->db, c->slot, c->hash, r)) return false;
+    if (!db_holds(s->ks, c->db, c->slot, c->hash, r) || is_held(s, c)) return false;
     /* Check again that the key is evictable: another key may have reused the candidate's
      * address. */
     if (is_kept(s, c->db, r) || (policy_of(s)->expiring && !(r->flags & RECORD_EXPIRES)))
@@ -493,8 +499,6 @@ struct scoped_draw {
     uint32_t spared_count, seen, found, ties;
 };
 
-static bool is_held(const struct shard *s, const struct candidate *c);
-
 static void offer_scoped(void *ctx, uint16_t slot, struct record *r)
 {
     struct scoped_draw *sd = ctx;
@@ -581,12 +585,6 @@ static bool evict_key(struct exec *x, const struct candidate *victim)
     return true;
 }
 
-/* True if the key is locked, and so must not be evicted. */
-static bool is_held(const struct shard *s, const struct candidate *c)
-{
-    return key_locks_hold(&s->locks, c->hash, record_key(c->record));
-}
-
 /* Evicts up to `keys` keys. Returns false if there is nothing more to do now. */
 static bool evict_some(struct exec *x, uint32_t keys)
 {
@@ -604,7 +602,7 @@ static bool evict_some(struct exec *x, uint32_t keys)
             }
             s->evict->overdrawn.len = 0;
         }
-        if (!choose(s, x->now_ms, &victim) || is_held(s, &victim)) {
+        if (!choose(s, x->now_ms, &victim)) {
             if (++tries < TRIES_MAX) continue;
             s->evict->starved = s->evict->drew_kept;
             return false;

@@ -134,6 +134,14 @@ def test_keys_that_must_stay_are_spared_among_their_neighbours(limited, policy):
         assert policy.startswith("allkeys") or c.call("EXISTS", *lasting) == 100
 
 
+@pytest.mark.parametrize("lasting", [0, 20000])
+def test_a_tagged_workspace_keeps_finding_keys_with_an_expiry(lasting):
+    with start_moon(shards=1, args=["--maxmemory", "1gb", "--maxmemory-policy", "volatile-lru"]) as node:
+        c = Workspace(node, "TAGGED", "KEYS", lasting + 2000).client()
+        write(c, range(lasting), "x")
+        write(c, range(lasting, lasting + 20000), "x", "EX", "10000")
+
+
 def test_nothing_is_evicted_during_a_pause_or_inside_a_transaction():
     with start_moon(shards=1, appendonly="yes", args=["--maxmemory-policy", "allkeys-random"]) as node, node.client() as c:
         write(c, range(1000))
