@@ -228,12 +228,20 @@ static void *run(void *unused)
     return unused;
 }
 
+static bool is_limited(unsigned resource)
+{
+    struct rlimit l;
+    return getrlimit(resource, &l) != 0 || l.rlim_cur != RLIM_INFINITY;
+}
+
 void huge_pages_start_if_useful(void)
 {
     static bool has_started;
     if (has_started || !huge_pages_come_on_request || getpagesize() != SMALL_BYTES ||
         mem_live_bytes_all() < USEFUL_BYTES || mem_rss_bytes() < USEFUL_BYTES)
         return;
+    /* jemalloc maps an arena for a new thread, and crashes if the address space is used up. */
+    if (is_limited(RLIMIT_AS) || is_limited(RLIMIT_DATA)) return;
     struct thread_opts opts = {.stack_bytes = STACK_BYTES, .priority = THREAD_BATCH};
     has_started = thread_start_with("huge-pages", run, NULL, NULL, opts) == 0;
 }

@@ -260,6 +260,15 @@ def test_a_machine_that_wants_no_huge_pages_gets_none():
         assert ["huge-pages"] not in of_threads(node.pid, "comm").values()
 
 
+@pytest.mark.parametrize("limit", ["--as", "--data"])
+def test_no_thread_for_huge_pages_starts_under_a_limit_on_address_space(limit):
+    needs_collapsing()
+    with start_process(prefix=["prlimit", f"{limit}={600 * MIB}"]) as node, node.client() as c:
+        fill_pages(c)
+        let_pass(1.6, "the node would start the thread within a second and a half")
+        assert ["huge-pages"] not in of_threads(node.pid, "comm").values()
+
+
 def test_lcs_of_long_texts_takes_little():
     def peak(node):
         with open(f"/proc/{node.pid}/status", encoding="ascii") as f:
