@@ -4,6 +4,7 @@
 
 #include "node/cluster/catalog/tags.h"
 #include "node/cluster/placement/crowding.h"
+#include "node/data/persistence/saving.h"
 #include "shard/base/minmax.h"
 
 #define MOVE_MS 60000u /* After this long an operator's or the planner's own moves stand. */
@@ -126,7 +127,8 @@ void placed__move_slots(const struct tags *s)
             (!e.is_lifted && (!placed__has_rules(&e, s) || placed__are_heavy(slots, count))))
             continue;
         catalog__wake_in(RETRY_MS);
-        if (catalog__now_ms() < again_ms || tags__are_hindered()) return;
+        /* A move would wait for a running checkpoint or dump, while its target evicts nothing. */
+        if (catalog__now_ms() < again_ms || tags__are_hindered() || saving_now() != NULL) return;
         again_ms = catalog__now_ms() + max_u64(RETRY_MS, placed__age_ms(&e) / 4);
         placement_move_slots(worker_self(), slots, count, to);
         return;

@@ -11,6 +11,7 @@ import pytest
 
 from moonlib.cluster import soon, start_cluster
 from moonlib.copies import ctl, done
+from moonlib.faulty import build_library
 from moonlib.released import LEVEL_3, PREVIOUS, released_binary
 from moonlib.resp import ReplyError
 from moonlib.server import start_moon
@@ -244,6 +245,25 @@ def test_a_policy_that_finds_nothing_to_evict_does_not_count_as_room():
         client.pipeline([("SETRANGE", f"{{{tag}}}{n}", 60000, "x") for tag in tags.values() for n in range(310)])
         client.pipeline([("SETRANGE", f"q:job:{next(NUMBERS)}", 60000, "x") for _ in range(20)])
         await_rules(small, [])
+
+
+@pytest.mark.full
+def test_no_slot_moves_during_a_dump(tmp_path, monkeypatch):
+    """The move would wait for it, while its target evicts nothing and both refuse a flush."""
+    order = tmp_path / "order"
+    monkeypatch.setenv("MOON_FAULT", str(order))
+    monkeypatch.setenv("LD_PRELOAD", str(build_library("faulty_disk", tmp_path)))
+    with placing(2) as slow:
+        order.write_text("hang temp-\n")
+        for node in slow.nodes:
+            node.call("BGSAVE")
+        drive(slow.nodes[0], lambda: sets("shop:"))
+        soon(lambda: placed(slow.nodes[0]))
+        let_pass(1, "the move could begin")
+        moves = [node.info()["migrations_active"] for node in slow.nodes]
+        order.unlink()
+        assert moves == ["0", "0"]
+        await_together(slow, lambda: sets("shop:"))
 
 
 def test_a_large_key_stays_and_the_others_come_to_it():
