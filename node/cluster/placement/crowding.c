@@ -9,6 +9,7 @@
 #include "shard/base/memory/budget.h"
 #include "shard/base/minmax.h"
 #include "shard/db/cold.h"
+#include "shard/db/reserved.h"
 #include "shard/exec/evict.h"
 
 /* The agent's limits. What is below them can be spread again in a few seconds. */
@@ -66,7 +67,13 @@ struct look {
     uint32_t keys,
         votes; /* A vote of the majority, in which most keys of a slot name their rule. */
     struct rule_text rule;
+    bool has_parcels;
 };
+
+static void look_for_parcel(void *look, struct record *r)
+{
+    ((struct look *)look)->has_parcels |= key_is_parcel(RESERVED_DB, record_key(r));
+}
 
 static void look_at_key(void *look, struct record *r)
 {
@@ -81,7 +88,9 @@ static void look_at_key(void *look, struct record *r)
 static struct rule_text rule_of_slot(const struct keyspace *ks, uint16_t slot)
 {
     struct look l = {.slot = slot};
-    for (uint32_t db = 0; db < config.databases; db++) {
+    /* The parcels of a change fill a slot for a moment, which is no fault of its keys' rule. */
+    if (db_count(ks, RESERVED_DB) > 0) db_slot_each(ks, RESERVED_DB, slot, look_for_parcel, &l);
+    for (uint32_t db = 0; db < config.databases && !l.has_parcels; db++) {
         uint64_t cursor = db_scan_from_slot(slot);
         for (uint32_t n = 0, enough = l.keys + KEYS_LOOKED_AT; n < 1000 && l.keys < enough; n++)
             if (db_count(ks, (uint8_t)db) == 0 ||

@@ -148,12 +148,15 @@ static bool counts_id(struct request_keys *r, struct bytes id)
     return false;
 }
 
-/* A word that begins all ids belongs into the rule: shop:customer{*}: leaves shop:cache: alone. */
-static bool shares_first_word(struct key k, struct bytes id, bool is_wide, uint32_t variety)
+/* A rule without a word after the id takes one that begins all ids: shop:customer{*}: leaves
+ * shop:cache: alone. */
+static bool can_be_narrower(struct key k, struct bytes id, uint32_t variety)
 {
     size_t at = next_word(id, 0);
-    if (at == 0 || has_digit(bytes_view(id.data, at))) return false;
-    const struct tally *rule = aim_at_id(&k, bytes_view(id.data + at, id.len - at), is_wide);
+    if (k.rule.len < 2 || k.rule.data[k.rule.len - 2] != '}' || at == 0 ||
+        has_digit(bytes_view(id.data, at)))
+        return false;
+    const struct tally *rule = aim_at_id(&k, bytes_view(id.data + at, id.len - at), true);
     return rule != NULL && rule->variety == variety;
 }
 
@@ -162,11 +165,13 @@ static bool is_entity_id(struct request_keys *r, struct bytes id)
     bool may_narrow = false, is_fixed = false;
     EACH_KEY (k, r) {
         const struct tally *rule = aim_at_id(k, id, true);
-        bool is_wide = rule != NULL && rule->variety >= ENTITIES_MIN;
-        if (!is_wide) rule = aim_at_id(k, id, false);
+        if (rule == NULL || rule->variety < ENTITIES_MIN) rule = aim_at_id(k, id, false);
         if (rule == NULL || rule->variety < ENTITIES_MIN) return false;
-        may_narrow |= shares_first_word(*k, id, is_wide, rule->variety);
+        may_narrow |= can_be_narrower(*k, id, rule->variety);
         is_fixed |= k->match.rule.reach > 0 || k->rule.len == 0; /* The id is hashed already. */
+        /* An entity with a rule of its own is from a time with few entities, and stays apart. */
+        if (rule_is_for_one_slot(k->match.rule.text) && k->match.rule.text.len > k->id_at)
+            return false;
         if (k->match.rule.reach == 0 || rule_is_for_one_slot(k->match.rule.text)) continue;
         if (!bytes_equal(k->match.tag, id)) return false;
         k->rule = rule_text_of(k->is_foreign ? BYTES_LIT("") : k->match.rule.text);

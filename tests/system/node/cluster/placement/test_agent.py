@@ -6,6 +6,7 @@ import shlex
 import socket
 import socketserver
 import threading
+import uuid
 
 import pytest
 
@@ -13,7 +14,7 @@ from moonlib.cluster import soon, start_cluster
 from moonlib.copies import ctl, done
 from moonlib.faulty import build_library
 from moonlib.released import LEVEL_3, PREVIOUS, released_binary
-from moonlib.resp import ReplyError
+from moonlib.resp import ReplyError, encode
 from moonlib.server import start_moon
 from moonlib.together import let_pass
 from system.node.cluster.placement.test_moving import await_rules, change, listed
@@ -195,6 +196,40 @@ def test_a_rule_for_one_slot_replaces_those_for_entities_that_join_a_queue(clust
     drive(cluster.nodes[1], lambda: transaction(*alone()[1:-1], ("RPOP", "mail:wait")))
     await_rules(cluster, [b"mail:job:"])
     await_together(cluster, lambda: transaction(*alone()[1:-1], ("RPOP", "mail:wait")))
+
+
+def test_the_rule_of_a_first_customer_does_not_draw_in_the_later_ones(cluster):
+    def turn():
+        queue = f"app:{customers[next(NUMBERS) % len(customers)]}"
+        return transaction(("HSET", f"{queue}:job:{uuid.uuid4()}", "body", 1), ("LPUSH", f"{queue}:wait", 1), ("RPOP", f"{queue}:active"))
+
+    customers = ["acme"]
+    drive(cluster.nodes[0], turn)
+    await_together(cluster, turn)
+    customers += ["globex", "initech", "umbrella", "hooli", "stark"]
+    soon(lambda: let_pass(0.2, "paces the windows") or drive(cluster.nodes[0], turn, 1) or crossings(cluster, turn) == 0)
+    assert b"app:{*}:wait" in listed(cluster.nodes[0])["rules"] and is_spread(cluster, "app:cache:")
+
+
+def test_the_parcels_of_a_change_are_not_blamed_on_a_rule():
+    """They lie in the slot of a small number, like the keys of the entity with that id."""
+    def turn():
+        return transaction(*(("RPUSH", f"chat:{n}:{part}", 1) for n in [next(NUMBERS) % 16] for part in ("log", "seen")))
+
+    with placing(3, "--maxmemory", "24mb") as small, one_address(small.nodes[0]) as client, small.nodes[0].client() as operator:
+        drive(small.nodes[0], turn)
+        await_together(small, turn)
+        client.pipeline([("SETRANGE", f"job:{n}", 40000, "x") for n in range(160)])
+        for node in small.nodes:
+            node.call("DEBUG", "HOLD-RULES", "preparing")
+        operator.send(encode(["CLUSTER", "TAGRULES", "ADD", "job:"]))
+        let_pass(3, "the nodes measure")
+        problems = [node.text("INFO", "everything") for node in small.nodes]
+        for node in small.nodes:
+            node.call("DEBUG", "HOLD-RULES", "none")
+        assert operator.read_raw() == b"+OK\r\n" and "tag_rule_crowded" not in str(problems)
+        let_pass(1, "the agent could decide")
+        assert "agent spreads" not in events(small.nodes[0])
 
 
 def test_pipelines_count_as_a_tenth_of_a_request(cluster):
