@@ -158,7 +158,7 @@ bool tag_rules_parse(struct bytes text, struct tag_rules *out)
 bool tag_rules_approach(struct tag_rules *r, const struct tag_rules *goal, uint32_t stride)
 {
     const struct tag_rules from = *r;
-    bool fits = true;
+    bool fits = true, has_new = false;
     for (uint32_t adds = 0; adds < 2; adds++)
         for (struct bytes rest = tag_rules_text(adds ? goal : &from); rest.len > 0;) {
             struct tag_rule to = tag_rules_find(goal, tag_rules_next(&rest));
@@ -167,9 +167,11 @@ bool tag_rules_approach(struct tag_rules *r, const struct tag_rules *goal, uint3
                 to = (struct tag_rule){to.text, now + stride, false};
             else if (now > to.reach + stride)
                 to = (struct tag_rule){to.text, now - stride, false};
+            has_new |= now == 0;
+            if (has_new) (void)tag_rules_change(r, to.text, false); /* It follows the new rule. */
             fits &= tag_rules_put(r, to);
         }
-    return fits;
+    return fits && !tag_rules_equal(r, &from);
 }
 
 /* A rule such as {name}: matches name:, and makes only the name the hash tag. */

@@ -73,7 +73,8 @@ bool tag_rules_put(struct tag_rules *r, struct tag_rule rule);
 /* The same for a mere list of rules, which release 0.3 must be able to read. */
 bool tag_rules_change(struct tag_rules *r, struct bytes text, bool adds);
 bool tag_rules_parse(struct bytes text, struct tag_rules *out);
-/* Brings each rule's reach nearer to the goal by `stride`. Returns false if the text does not fit. */
+/* Brings each rule's reach nearer to the goal by `stride`. Returns false if the text does not fit, or
+ * if only the order is left to change. */
 bool tag_rules_approach(struct tag_rules *r, const struct tag_rules *goal, uint32_t stride);
 
 struct tag_match {

@@ -257,6 +257,22 @@ static bool absorb(struct placed *e, const struct means *wish, const struct plac
     return true;
 }
 
+/* The first rule that matches counts. So those for entities follow those for one slot, and a rule
+ * that ends with {*} comes last, as it also matches the longer names of an entity. */
+static void sort_own_rules(void)
+{
+    const struct tag_rules all = next.goal;
+    for (uint32_t is_last = 0; is_last < 2; is_last++)
+        for (struct bytes rest = tag_rules_text(&all); rest.len > 0;) {
+            struct tag_rule rule = tag_rules_take(&rest);
+            if (rule_is_for_one_slot(rule.text) || !tag_rules_has(&next.own, rule.text) ||
+                (rule.text.data[rule.text.len - 1] == '}') != is_last)
+                continue;
+            add_rule(&next.goal, rule.text, 0);
+            (void)tag_rules_put(&next.goal, rule);
+        }
+}
+
 /* Makes next.goal of the rules that these keys need. Returns how much may move for that. */
 static struct db_slot_stats take_rules(struct means *m)
 {
@@ -275,13 +291,7 @@ static struct db_slot_stats take_rules(struct means *m)
         /* Without a word after the id, a rule may meet other keys that all have the same word there. */
         may_crowd |= rule_is_for_one_slot(rule) || rule.data[rule.len - 2] == '}';
     }
-    /* A rule that ends with {*} would also match the longer names of an entity, so it comes last. */
-    for (struct bytes rest = means_rules(m); rest.len > 0;) {
-        struct bytes rule = tag_rules_next(&rest);
-        if (rule.data[rule.len - 1] != '}' || !tag_rules_has(&next.own, rule)) continue;
-        add_rule(&next.goal, rule, 0);
-        add_rule(&next.goal, rule, SLOT_COUNT);
-    }
+    if (!tag_rules_equal(&next.goal, &next.active)) sort_own_rules();
     return may_crowd ? placed__added_max() : ENTITIES_MAX;
 }
 

@@ -232,6 +232,23 @@ def test_the_parcels_of_a_change_are_not_blamed_on_a_rule():
         assert "agent spreads" not in events(small.nodes[0])
 
 
+def test_a_later_rule_goes_before_those_that_would_hide_it_also_in_steps(cluster):
+    def turn(part):
+        return lambda: transaction(*(("APPEND", name % n, 1) for n in [next(NUMBERS) % 50] for name in ("s:user-%d", f"s:user-%d:{part}")))
+
+    def queued():
+        return transaction(("APPEND", f"s:user-{next(NUMBERS)}:log", 1), *(("RPOP", f"q:{name}") for name in "abcdef"))
+
+    with one_address(cluster.nodes[0]) as client:
+        client.pipeline([("SETRANGE", f"s:user-{n}:photo", 400000, "x") for n in range(50)])
+    for node, requests in zip(cluster.nodes, (turn("log"), turn("photo"), queued), strict=True):
+        let_pass(0.3, "the pause after a decision")
+        drive(node, requests)
+        await_together(cluster, requests)
+        soon(lambda: listed(cluster.nodes[0])["phase"] == b"none")
+    assert listed(cluster.nodes[0])["rules"] == [b"s:user-", b"s:{*}:log", b"s:{*}:photo", b"s:{*}"]
+
+
 def test_pipelines_count_as_a_tenth_of_a_request(cluster):
     front = cluster.nodes[0]
     with one_address(front) as client:
