@@ -16,7 +16,7 @@ struct member {
     struct topo_member me;
     uint64_t now_ms;
     struct group_heartbeat heard, sent; /* What the other member says, and what this one said. */
-    bool is_other_up;
+    bool is_other_up, waives_lease;
     enum { LOG_DECIDES, LOG_IS_SILENT, LOG_FAILS } log;
     bool loses_entries; /* The Raft log then applies only new epochs. */
     bool has_proposed;
@@ -65,6 +65,7 @@ static void step(struct member *m)
                                                       .topology = m->world.t,
                                                       .me = m->me,
                                                       .settings.lease_ms = LEASE_MS,
+                                                      .waives_lease = m->waives_lease,
                                                       .report = &m->report});
 }
 
@@ -197,7 +198,59 @@ static void test_a_lease_of_the_log_counts_from_the_proposal_of_a_decided_entry(
     end(&m);
 }
 
+static void test_only_an_async_primary_may_waive_its_lease(void **state)
+{
+    (void)state;
+    for (uint8_t mode = TOPO_ASYNC; mode <= TOPO_SYNC_FSYNC; mode++) {
+        struct member m;
+        begin(&m, PRIMARY, true);
+        ok(&m.world, GROUP_MODE, .group = gid(1), .mode = mode, .min_isr = 1);
+        m.is_other_up = false;
+        m.waives_lease = true;
+        assert_string_equal(state_after_steps(&m), mode == TOPO_ASYNC ? "serving" : "no-lease");
+        end(&m);
+    }
+}
+
+static void test_another_process_of_the_replica_grants_no_lease(void **state)
+{
+    (void)state;
+    struct member m;
+    begin(&m, PRIMARY, true);
+    m.heard.incarnation = 2;
+    assert_string_equal(state_after_steps(&m), "no-lease");
+    end(&m);
+}
+
+/* Another member could be promoted without the writes that such a primary would show. */
+static void test_a_new_primary_serves_no_reads_while_too_few_are_in_sync(void **state)
+{
+    (void)state;
+    struct member m;
+    begin(&m, PRIMARY, true);
+    ok(&m.world, GROUP_MODE, .group = gid(1), .mode = TOPO_SYNC, .min_isr = 2);
+    ok(&m.world, ISR_SHRINK, .group = gid(1), .epoch = epoch(&m.world, 1),
+       .out = M(life(REPLICA, 1)), .out_count = 1, .by = m.me);
+    assert_string_equal(state_after_steps(&m), "too-few-in-sync");
+    assert_int_equal(group_status(m.group).orders->service, GROUP_HOLD);
+    end(&m);
+}
+
 /* ---- The other members */
+
+/* A primary ends a handover by a new epoch, and then serves again. */
+static void test_a_successor_that_was_named_in_an_earlier_epoch_is_none(void **state)
+{
+    (void)state;
+    struct member m;
+    begin(&m, REPLICA, true);
+    m.heard.successor = nid(REPLICA);
+    m.heard.epoch = epoch(&m.world, 1) - 1;
+    assert_string_equal(state_after_steps(&m), "following");
+    m.heard.epoch++;
+    assert_string_equal(state_after_steps(&m), "standing");
+    end(&m);
+}
 
 static void expect_candidacy_after(struct member *m, uint64_t lease_ms)
 {
@@ -272,6 +325,10 @@ int main(void)
         cmocka_unit_test(test_a_successor_or_a_joiner_needs_the_writes_since_its_attempt_began),
         cmocka_unit_test(test_a_lease_lasts_as_long_as_the_replica_has_granted),
         cmocka_unit_test(test_a_lease_of_the_log_counts_from_the_proposal_of_a_decided_entry),
+        cmocka_unit_test(test_only_an_async_primary_may_waive_its_lease),
+        cmocka_unit_test(test_another_process_of_the_replica_grants_no_lease),
+        cmocka_unit_test(test_a_new_primary_serves_no_reads_while_too_few_are_in_sync),
+        cmocka_unit_test(test_a_successor_that_was_named_in_an_earlier_epoch_is_none),
         cmocka_unit_test(test_a_replica_keeps_the_longest_promise_that_it_has_made),
         cmocka_unit_test(test_a_takeover_keeps_the_promise_of_the_previous_process),
         cmocka_unit_test(test_a_recovery_waits_for_a_member_that_is_down_only_if_it_was_in_sync),

@@ -101,6 +101,12 @@ def test_a_commit_is_judged_by_the_database_and_all_keys_of_its_writes(node, beg
         assert node.root.pipeline([("SELECT", 1), ("EXISTS", write.split()[1])])[1] == (change == keeps)
 
 
+def test_a_pattern_of_channels_needs_a_rule_with_the_same_text(node):
+    """The rule matches the text of the wider pattern."""
+    app = user(node, "app", "resetchannels &n? +@all")
+    assert denied(app, "PSUBSCRIBE n*") and denied(app, "PSUBSCRIBE n? n*") and say(app, "PSUBSCRIBE n?")
+
+
 def test_reset_takes_everything_from_a_user(node):
     say(node.root, "ACL SETROLE all ~* &* +@all")
     say(node.root, f"ACL SETUSER old on >pw ~k &c +get +select|1 db=1 (~* +set) role=all skip-sanitize-payload workspace={Workspace(node).id.decode()}")

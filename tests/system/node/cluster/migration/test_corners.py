@@ -133,6 +133,40 @@ def test_a_key_that_a_timeout_left_on_both_sides_is_replaced(pair):
     assert target.call("GET", "b") == b"new"
 
 
+def test_an_import_does_not_revive_the_keys_of_one_that_was_given_up(pair):
+    source, target = pair
+    mark(source, target)
+    assert target.connection.pipeline([("ASKING",), ("SET", "{b}left", 1)]) == [b"OK", b"OK"]
+    for node in pair:
+        node.call("CLUSTER", "SETSLOT", SLOT, "STABLE")
+    begin(source, target, SLOT, SLOT)
+    assert outcome(source) == outcome(target) == b"success" and target.call("GET", "{b}left") is None
+
+
+def test_a_marked_slot_takes_no_write_to_another_database(pair):
+    """The key may already have left that database, and would then be on both nodes."""
+    source, target = pair
+    source.call("SET", "b", 1)
+    mark(source, target)
+    for commands in [("MOVE", "b", 1)], [("COPY", "b", "b", "DB", 1)], [("MULTI",), ("SELECT", 1), ("SET", "b", 2), ("EXEC",)]:
+        with source.client() as client:
+            assert client.pipeline_raw(commands)[-1].startswith(b"-TRYAGAIN"), commands
+    for node in pair:
+        node.call("CLUSTER", "SETSLOT", SLOT, "STABLE")
+
+
+def test_a_watch_of_an_absent_key_ends_when_its_slot_leaves(pair):
+    source, target = pair
+    with source.client() as client:
+        client.call("WATCH", "b")
+        begin(source, target, SLOT, SLOT)
+        assert outcome(source) == outcome(target) == b"success"
+        target.connection.pipeline([("SET", "b", 1), ("DEL", "b")])
+        soon(lambda: not target.error("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", SLOT, SLOT, "NODE", source.id))
+        assert outcome(target) == outcome(source) == b"success"
+        assert client.pipeline([("MULTI",), ("SET", "b", 2), ("EXEC",)])[-1] is None
+
+
 def test_keys_expire_at_their_time_although_they_move(pair):
     """Some keys expire before the snapshot reaches them, some in transit, and some after the handover."""
     source, target = pair

@@ -18,7 +18,7 @@ WRITES = [[("INCR", "b")], [("EVAL", INCR, 1, "b")], [("EVAL", INCR, 0)], [("EVA
 
 
 @contextlib.contextmanager
-def copied_but_for_one_change(**target_options):
+def copied_but_for_last_changes(**target_options):
     """The migration waits for the source's stopped replica. The target has b, but not its newest value, which is 2."""
     with start_cluster(primaries=1, replicas=1, shards=2, args=ARGS) as cluster:
         source, replica = in_sync(cluster.nodes)
@@ -30,14 +30,17 @@ def copied_but_for_one_change(**target_options):
         source.call("FUNCTION", "LOAD", LIBRARY)
         stop(replica)
         source.call("SET", "b", 1)
+        source.client().pipeline([("SELECT", 3), ("RPUSH", "b", "early")])
         begin(source, target, SLOT, SLOT)
         soon(lambda: newest(source)[b"state"] == b"replicating")
         source.call("INCR", "b")
+        source.client().pipeline([("SELECT", 3), ("RPUSH", "b", "late")])
         yield cluster, source, replica, target
+        assert target.client().pipeline([("SELECT", 3), ("LRANGE", "b", 0, -1)])[1] == [b"early", b"late"]
 
 
 def test_a_slot_waits_for_the_replica_of_the_target():
-    with copied_but_for_one_change() as (cluster, source, replica, target):
+    with copied_but_for_last_changes() as (cluster, source, replica, target):
         stop(cluster.target_replica)
         replica.signal(signal.SIGCONT)
         let_pass(1, "the migration must not end")
@@ -49,7 +52,7 @@ def test_a_slot_waits_for_the_replica_of_the_target():
 def test_a_slot_waits_for_the_disk_of_the_target_and_takes_no_write_meanwhile(library, tmp_path):
     order = tmp_path / "order"
     faulty = ["env", f"LD_PRELOAD={library}", f"MOON_FAULT={order}", "ASAN_OPTIONS=verify_asan_link_order=0"]
-    with copied_but_for_one_change(prefix=faulty) as (_, source, replica, target):
+    with copied_but_for_last_changes(prefix=faulty) as (_, source, replica, target):
         clients = [source.client() for _ in WRITES]
         for client, commands in zip(clients, WRITES, strict=True):
             client.pipeline(commands[:-1])

@@ -445,6 +445,26 @@ def test_a_sync_releases_only_the_replies_that_it_covers(faulty):
     assert all(c.read_raw() + c.read_raw() == b":1\r\n+OK\r\n" for c in later)
 
 
+@pytest.mark.parametrize("write", ["SET k new", "DEL k", "FLUSHALL", "SWAPDB 0 1"])
+def test_no_read_and_no_message_shows_a_write_before_its_sync(faulty, write):
+    f = faulty(1, "always", ["--notify-keyspace-events", "KA"])
+    writer, subscriber, tracker = f.node.client(), f.node.client(), f.node.client(resp=3)
+    reads = ["GET k", "EXISTS k other", "KEYS *", "RANDOMKEY", "SCAN 0", "DBSIZE", "EVAL return(redis.call('get','k')) 0"]
+    readers = [f.node.client() for _ in reads]
+    writer.call("SET", "k", "old")
+    subscriber.call("PSUBSCRIBE", "*")
+    tracker.pipeline([("CLIENT", "TRACKING", "ON"), ("GET", "k")])
+    f.tell("hang")
+    writer.send(encode(write.split()))
+    until_at_rest(f.node.pid)
+    for c, read in zip(readers, reads, strict=True):
+        c.send(encode(read.split()))
+    until_at_rest(f.node.pid)
+    assert [has_reply(c) for c in (writer, subscriber, tracker, *readers)] == [False] * (3 + len(reads))
+    f.heal()
+    assert not any(c.read_raw().startswith(b"-") for c in (writer, *readers))
+
+
 def test_waitaof_waits_for_the_sync_of_every_shard(faulty):
     f = faulty(2, "everysec")
     with f.node.client() as c:

@@ -1,6 +1,7 @@
 """Tests replicas in a cluster (docs/operating/failover.md). tests/compat/test_group_replicas.py runs random commands of all
 families on them."""
 import contextlib
+import itertools
 import select
 import socket
 import struct
@@ -14,7 +15,7 @@ from moonlib.group_replication import STEADY, BusProxy, add_proxied_primary, add
 from moonlib.groups import ask, hand_over, in_sync, set_mode
 from moonlib.resp import encode
 from moonlib.slots import key_on
-from moonlib.together import together
+from moonlib.together import let_pass, together
 
 LIBRARY = "#!lua name=%s\nredis.register_function('%s', function() return 1 end)"
 INCR_ALL = "#!lua flags=allow-cross-slot-keys\nfor _, k in ipairs(ARGV) do redis.call('INCR', k) end"
@@ -166,6 +167,22 @@ def test_in_sync_mode_no_reader_sees_a_deletion_that_a_failover_could_undo(group
         assert [client.read_raw() for client in readers] == [b"$-1\r\n", b":0\r\n", b":0\r\n", b"*0\r\n", b"$-1\r\n"]
 
 
+def test_in_sync_mode_a_request_waits_for_each_of_its_slots(group):
+    primary, replica, proxy = group
+    set_mode([primary, replica], "sync")
+    primary.call("CONFIG", "SET", "cluster-mode", "proxy")
+    requests = [[("MULTI",), ("GET", "a"), ("GET", "b"), ("EXEC",)], [("MULTI",), ("GET", "b"), ("GET", "a"), ("EXEC",)], [("MGET", "b", "a")]]
+    writer, *clients = (primary.client() for _ in range(1 + len(requests)))
+    with proxy.stalled():
+        send_write(primary, writer, "SET", "a", 777)
+        for client, commands in zip(clients, requests, strict=True):
+            client.send(b"".join(map(encode, commands)))
+        let_pass(0.1, "a reply may come")
+        assert all(are_silent(client) or b"777" not in client.socket.recv(1 << 16, socket.MSG_PEEK) for client in clients)
+    assert all(b"777" in [client.read_raw() for _ in commands][-1] for client, commands in zip(clients, requests, strict=True))
+    primary.call("CONFIG", "SET", "cluster-mode", "redirect")
+
+
 @pytest.mark.parametrize("reads", [1, 32, 100])  # A connection lists 32 slots, and then waits for all.
 def test_in_sync_mode_every_kind_of_write_waits_wherever_it_is_in_a_pipeline(group, reads):
     primary, replica, proxy = group
@@ -202,6 +219,28 @@ def test_a_connection_may_ask_for_more_than_its_group(group, pair):
         assert fsync.read_raw() == b":3\r\n" and fsync.call("FLUSHALL") == b"OK"
         assert fsync.call("WAITAOF", 0, 1, 0)[1] == 1
         assert fsync.pipeline([["RESET"], ["CLIENT", "DURABILITY"]])[1] == b"async"
+
+
+def test_sync_fsync_waits_for_both_disks_and_for_the_rest_of_an_earlier_transaction(library, tmp_path):
+    """Recovery drops a transaction that lacks a part, and all that follows it in the other logs."""
+    def on_faulty_disk(name):
+        return ["env", f"LD_PRELOAD={library}", f"MOON_FAULT={tmp_path / name}", "ASAN_OPTIONS=verify_asan_link_order=0"]
+
+    with start_cluster(1, shards=2, appendonly="yes", args=[*STEADY, "--appendfsync", "no"], prefix=on_faulty_disk("primary")) as cluster:
+        primary = cluster.primaries[0]
+        replica = cluster.add(primary, prefix=on_faulty_disk("replica"))
+        in_sync([primary, replica])
+        keys, client = [key_on(shard, 2) for shard in range(2)], primary.client()
+        client.call("CLIENT", "DURABILITY", "sync-fsync")
+        for name, log in itertools.product(("primary", "replica"), range(2)):
+            client.call("EVAL", INCR_ALL, 0, *keys)
+            (tmp_path / name).write_text(f"hang -{log:02d}-\n")
+            if log == 1:
+                primary.call("EVAL", INCR_ALL, 0, *keys)
+            send_write(primary, client, "INCR", keys[0])
+            assert not select.select([client.socket], [], [], 0.3)[0], (name, log)
+            (tmp_path / name).unlink()
+            assert client.read_raw().startswith(b":")
 
 
 def test_transactions_over_shards_are_synced_only_when_somebody_waits(group):
