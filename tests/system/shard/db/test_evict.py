@@ -112,7 +112,7 @@ def test_only_keys_with_an_expiry_go():
         write(c, range(10_000, 20_000))
 
 
-@pytest.mark.parametrize("policy", usually("volatile-ttl", "allkeys-random", of=POLICIES))
+@pytest.mark.parametrize("policy", usually("volatile-lru", "volatile-ttl", "allkeys-random", of=POLICIES))
 @pytest.mark.parametrize("limited", ["node", *MODES])
 def test_keys_that_must_stay_are_spared_among_their_neighbours(limited, policy):
     """A victim is sampled from the node or from a workspace, or lies next to another one in memory. Each way must spare the same keys."""
