@@ -165,6 +165,9 @@ class Bench:
     def run_side(self, server, row, rate):
         if row.tls:
             return self.tls_run(server, row)
+        if row.fills_page_cache:
+            for each in self.servers:
+                each.uncache_files()
         options = self.options
         count = options.keys * 2
         for words in row.before:

@@ -45,6 +45,7 @@ class Row:
     group: str = ""        # The rows of a group share one target for their geometric mean.
     half_rate: bool = False  # Run in an open loop, at half the rate that the second side can reach.
     tls: bool = False
+    fills_page_cache: bool = False
     shards: tuple = (1, 1)  # (1, 1) compares Moon with the reference. With other numbers, both sides are Moon.
 
 
@@ -97,7 +98,7 @@ ROWS = [
     Row("PING p16", ["-t", "ping"], 16, None, "none"),
     Row("SET everysec p1", ["-t", "set"], 1, 0.58, persistence="everysec"),
     Row("SET everysec p16", ["-t", "set"], 16, 0.40, persistence="everysec"),
-    *(large("set", kib, "everysec ", persistence="everysec") for kib in LARGE),
+    *(large("set", kib, "everysec ", persistence="everysec", fills_page_cache=True) for kib in LARGE),
     Row("SET always p1", ["-t", "set"], 1, 1.5, persistence="always", metric="throughput"),
     Row("SET always p16", ["-t", "set"], 16, 1.5, persistence="always", metric="throughput"),
     Row("GET two shards p1", ["-t", "get"], 1, 1.05, half_rate=True, shards=(2, 1)),

@@ -1,5 +1,7 @@
 """Starts server processes on a free port, pinned to CPUs. It sends them RESP commands, and reads their statistics from /proc."""
+import contextlib
 import os
+import pathlib
 import re
 import shutil
 import signal
@@ -135,6 +137,13 @@ class Server:
 
     def empty(self):
         self.must("FLUSHALL")
+
+    def uncache_files(self):
+        """Frees the page cache of its files, for the next run to reuse. In a virtual machine, memory that was never used costs far more."""
+        for path in pathlib.Path(self.folder).rglob("*"):
+            with contextlib.suppress(FileNotFoundError, IsADirectoryError), open(path, "rb") as f:
+                os.fdatasync(f)
+                os.posix_fadvise(f.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 
     def cpu_us(self):
         return cpu_us_of(self.process.pid)
