@@ -51,7 +51,7 @@ DEFAULT_ROWS = [Row("GET, no pipeline", ["-t", "get"], 1), Row("GET", ["-t", "ge
                 Row("SET", ["-t", "set"], 16), Row("MSET of 10 keys", ["-t", "mset"], 16),
                 Row("EVAL on two keys", ["EVAL", "redis.call('INCR', KEYS[1]) return redis.call('INCR', KEYS[2])", "2", "a__rand__", "b__rand__"], 16)]
 CLUSTER_ROWS = DEFAULT_ROWS[:4]
-ONE_ADDRESS_ROWS = [*DEFAULT_ROWS[:2], DEFAULT_ROWS[3], Row("MGET of 20 keys, no pipeline", ["MGET", *["__key__"] * 20], 1),
+PROXY_ROWS = [*DEFAULT_ROWS[:2], DEFAULT_ROWS[3], Row("MGET of 20 keys, no pipeline", ["MGET", *["__key__"] * 20], 1),
                     Row("MSET of 10 keys, no pipeline", ["-t", "mset"], 1)]
 TAGS = ("b", "c", "a")  # Their slots are on the first, the second and the third of three primaries.
 KEY_BYTES = "Resident bytes for a key"
@@ -323,7 +323,7 @@ class Run:
         proxy = Twemproxy(self.programs["twemproxy"], f"{ROOT}/build/bench/twemproxy", theirs)
         with self.running(*ours, *theirs, proxy, port=free_port):
             join(ours, replicas=0)
-            self.compare_systems(result, "one address", ONE_ADDRESS_ROWS, {(*ours,): [(ours[0].port, "key:")], (proxy, *theirs): [(proxy.port, "key:")]})
+            self.compare_systems(result, "proxy", PROXY_ROWS, {(*ours,): [(ours[0].port, "key:")], (proxy, *theirs): [(proxy.port, "key:")]})
         return result
 
     def trips(self):
