@@ -275,7 +275,7 @@ static void touch(size_t megabytes)
     size_t bytes = megabytes << 20;
     uint8_t *p = mmap(NULL, bytes, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
     assert(p != MAP_FAILED);
-    (void)madvise(p, bytes, MADV_NOHUGEPAGE); /* Slabs use no huge pages either. */
+    (void)madvise(p, bytes, MADV_NOHUGEPAGE); /* Slabs, too, are first touched as small pages. */
     uint64_t before = clock_thread_cpu_ns();
     for (size_t at = 0; at < bytes; at += 4096) {
         p[at] = 1;
