@@ -285,7 +285,9 @@ static struct db_slot_stats take_rules(struct means *m)
         for (struct bytes others = means_rules(&all); others.len > 0;)
             is_replaced |= replaces(tag_rules_next(&others), rule);
         if (is_replaced && is_own(&next, rule)) add_rule(&next.goal, rule, 0);
-        if (is_replaced || !means_add_rule(m, rule) || tag_rules_has(&next.active, rule)) continue;
+        if (is_replaced || !means_add_rule(m, rule) ||
+            tag_rules_find(&next.active, rule).reach == SLOT_COUNT)
+            continue;
         add_rule(&next.goal, rule, SLOT_COUNT);
         (void)tag_rules_change(&next.own, rule, true);
         /* Without a word after the id, a rule may meet other keys that all have the same word there. */

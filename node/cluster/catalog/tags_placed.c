@@ -63,7 +63,7 @@ bool placed__is_moving(const struct placed *e)
 bool placed__has_rules(const struct placed *e, const struct tags *s)
 {
     for (struct bytes rest = means_rules(&e->means); rest.len > 0;)
-        if (!tag_rules_has(&s->active, tag_rules_next(&rest))) return false;
+        if (tag_rules_find(&s->active, tag_rules_next(&rest)).reach < SLOT_COUNT) return false;
     return true;
 }
 

@@ -21,6 +21,7 @@
 #define AGAIN_MS 1000u
 #define WARN_MS 60000u
 #define STALL_MS 8000u /* Without progress for this long, an attempt gives way to the next. */
+#define UNASKED_STALL_MS 5000u /* The agent gives up before clients get an error. */
 #define NO_ATTEMPT UINT64_MAX
 
 static_assert(ENGINE_ID(rules) == JOURNAL_DIVIDING_ENGINE, "a key changes its log at a step");
@@ -491,7 +492,7 @@ static bool has_stalled(const struct placement_order *o)
     if (now != progress || !o->is_awaited) since_ms = now_ms();
     progress = now;
     return (o->phase == PLACEMENT_SEND || o->phase == PLACEMENT_PREPARE) &&
-           now_ms() > since_ms + STALL_MS;
+           now_ms() > since_ms + (o->is_unasked ? UNASKED_STALL_MS : STALL_MS);
 }
 
 uint32_t placement_go_on(struct worker *w, const struct placement_order *o,
@@ -502,6 +503,9 @@ uint32_t placement_go_on(struct worker *w, const struct placement_order *o,
     rules_state.may_log = w->map->level >= LEVEL_0_3;
     if (has_stalled(o)) {
         out->outcome = again(out, "a node made no progress");
+        if (o->is_unasked)
+            *out =
+                (struct placement_report){PLACEMENT_REFUSED, .why = "ERR A node made no progress"};
         return POLL_MS;
     }
     if (rounds__run()) return POLL_MS;

@@ -318,6 +318,32 @@ def test_no_slot_moves_during_a_dump(tmp_path, monkeypatch):
         await_together(slow, lambda: sets("shop:"))
 
 
+def test_the_agent_gives_up_a_rule_before_its_clients_do():
+    with placing() as stuck, one_address(stuck.nodes[0]) as client:
+        stuck.nodes[1].call("DEBUG", "HOLD-RULES", "preparing")
+        drive(stuck.nodes[0], lambda: job("q:"))
+        soon(lambda: listed(stuck.nodes[0])["phase"] == b"preparing")
+        assert isinstance(client.pipeline(job("q:"))[-1], list)
+        soon(lambda: "is not added: A node made no progress" in events(stuck.nodes[0]))
+
+
+def test_a_rule_that_has_stopped_between_two_steps_is_completed_later(cluster):
+    def turn():
+        return transaction(*(("APPEND", f"s:{n}:{part}", 1) for n in [next(NUMBERS) % 50] for part in ("log", "photo")))
+
+    front, slow, _ = cluster.nodes
+    with one_address(front) as client:
+        client.pipeline([("SETRANGE", f"s:{n}:photo", 400000, "x") for n in range(50)])
+    slow.call("DEBUG", "HOLD-RULES", "settled")
+    drive(front, turn)
+    soon(lambda: listed(front)["phase"] == b"moving")
+    slow.call("DEBUG", "HOLD-RULES", "preparing")
+    soon(lambda: "now applies to some of its keys" in events(front))
+    slow.call("DEBUG", "HOLD-RULES", "none")
+    assert [e["state"] for e in placed(front)] == [b"refused or removed"]
+    soon(lambda: let_pass(0.2, "paces the windows") or drive(front, turn, 1) or crossings(cluster, turn) == 0)
+
+
 def test_a_large_key_stays_and_the_others_come_to_it():
     with placing(3, "--maxmemory", "64mb") as small, one_address(small.nodes[0]) as client:
         counts = [sum(client.call("CLUSTER", "KEYSLOT", f"big:{name}") * 3 // 16384 == n for name in "abcdef") for n in range(3)]
