@@ -20,6 +20,7 @@
 #include "node/operator/config/config.h"
 #include "node/requests/dispatch/dispatch.h"
 #include "shard/base/cpu.h"
+#include "shard/base/durable.h"
 #include "shard/base/file_mode.h"
 #include "shard/base/log.h"
 #include "shard/base/planted.h"
@@ -87,7 +88,7 @@ static void pin(pthread_t thread, uint32_t index, const cpu_set_t *cpus)
 
 static bool enter_dir(void)
 {
-    if (mkdir(config.dir, FOLDER_MODE) != 0 && errno != EEXIST) {
+    if (!durable_make_folder(config.dir, FOLDER_MODE)) {
         log_warning("start", "cannot create the data directory %s{dir}: %s{error}", config.dir,
                     strerror(errno));
         return false;

@@ -7,6 +7,7 @@
 
 #include "cli/moon.h"
 #include "shard/base/clock.h"
+#include "shard/base/durable.h"
 #include "shard/base/rng.h"
 
 void backup_name_of(int64_t us, char out[static BACKUP_NAME_BYTES])
@@ -85,7 +86,7 @@ enum cli_exit local_create(struct repository *r, struct log_source *s, const cha
     enum cli_exit code = log_source_find(s);
     if (code == CLI_OK) code = admit(r, s, adopted);
     if (code != CLI_OK) return code;
-    if (mkdir(folder, 0750) != 0 && errno != EEXIST)
+    if (!durable_make_folder(folder, 0750))
         return cli_fail(CLI_FAILED, NULL, "backup: cannot create %s: %s", folder, strerror(errno));
     int64_t name_us = clock_wall_us(&clock_real);
     EACH_IN (const struct backup, b, &r->backups) {

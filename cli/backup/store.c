@@ -94,8 +94,7 @@ static void make_folders_of(struct file_path file)
 {
     for (char *slash = file.text; (slash = strchr(slash + 1, '/')) != NULL; *slash = '/') {
         *slash = 0;
-        if (mkdir(file.text, 0750) == 0 && strchr(file.text, '/') != NULL)
-            (void)durable_sync_folder_of(file.text);
+        (void)durable_make_folder(file.text, 0750);
     }
 }
 

@@ -13,6 +13,7 @@
 #include "cli/output.h"
 #include "shard/base/clock.h"
 #include "shard/base/crc.h"
+#include "shard/base/durable.h"
 #include "shard/base/file_mode.h"
 #include "shard/rdb/types.h"
 
@@ -322,7 +323,8 @@ static enum cli_exit run(struct export *e)
     write_out(e);
     bool ok = fflush(e->file) == 0 && !ferror(e->file) && fsync(fd) == 0;
     ok = fclose(e->file) == 0 && ok;
-    if (code == CLI_OK && (!ok || rename(part, e->words[1]) != 0))
+    if (code == CLI_OK &&
+        (!ok || rename(part, e->words[1]) != 0 || !durable_sync_folder_of(e->words[1])))
         code =
             cli_fail(CLI_FAILED, NULL, "export: cannot write %s: %s", e->words[1], strerror(errno));
     if (code != CLI_OK) (void)unlink(part);

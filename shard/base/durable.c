@@ -26,6 +26,14 @@ bool durable_sync_folder_of(const char *path)
     return durable_sync(folder);
 }
 
+bool durable_make_folder(const char *path, mode_t mode)
+{
+    char parent[PATH_MAX];
+    if (mkdir(path, mode) != 0) return errno == EEXIST;
+    (void)snprintf(parent, sizeof parent, "%s/..", path);
+    return durable_sync(parent) || errno == EACCES; /* Syncing needs the right to read. */
+}
+
 static bool write_all(int fd, struct bytes text)
 {
     while (text.len > 0) {

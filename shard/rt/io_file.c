@@ -12,6 +12,7 @@
 #include <unistd.h>
 
 #include "shard/base/assert.h"
+#include "shard/base/durable.h"
 #include "shard/base/file_mode.h"
 #include "shard/rt/io_hole.h"
 
@@ -110,11 +111,9 @@ int io__file_unlink(struct io *io, const char *path)
 int io__file_mkdir(struct io *io, const char *path)
 {
     (void)io;
-    if (mkdir(path, FOLDER_MODE) == 0) return 0;
-    int err = -errno;
     struct stat st;
-    bool there = err == -EEXIST && stat(path, &st) == 0 && S_ISDIR(st.st_mode);
-    return there ? 0 : err;
+    if (!durable_make_folder(path, FOLDER_MODE)) return -errno;
+    return stat(path, &st) == 0 && S_ISDIR(st.st_mode) ? 0 : -EEXIST;
 }
 
 int io__file_list(struct io *io, const char *path, void (*each)(void *ctx, const char *name),

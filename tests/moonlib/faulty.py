@@ -46,7 +46,7 @@ class Faulty:
 
 def build_library(name, folder):
     built = folder / f"{name}.so"
-    more = ["faulty_ring.c", "-luring"] if name == "faulty_disk" else []
+    more = ["faulty_ring.c", "-luring"] if name in ("faulty_disk", "faulty_names") else []
     subprocess.run(["gcc", "-shared", "-fPIC", "-O1", "-o", str(built), f"{name}.c", *more], cwd=HERE, check=True)
     return built
 

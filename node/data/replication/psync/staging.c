@@ -13,6 +13,7 @@
 #include "node/data/replication/psync/backlog.h"
 #include "node/data/replication/psync/feed.h"
 #include "node/operator/config/config.h"
+#include "shard/base/durable.h"
 #include "shard/base/file_mode.h"
 #include "shard/base/log.h"
 #include "shard/base/memory/headroom.h"
@@ -67,7 +68,7 @@ bool staging_claim(void)
     if (is_in_place()) return true;
     atomic_store(&node.load.stages, true);
     int fd = open(MARKER_FILE, O_WRONLY | O_CREAT | O_CLOEXEC, FILE_MODE);
-    bool ok = fd >= 0 && fsync(fd) == 0;
+    bool ok = fd >= 0 && fsync(fd) == 0 && durable_sync(".");
     if (fd >= 0) (void)close(fd);
     return ok || !stat_get(&node.workers[0]->shard.log_stats.is_on);
 }
