@@ -39,12 +39,12 @@ def test_a_node_from_its_first_start(order, tmp_path):
             assert_synced(order)
             write(client, "x" * 1000)
             checkpoint(client)
-            for words in ("SAVE", "ACL SAVE", "CONFIG REWRITE"):
+            for words in ("SAVE", "ACL SAVE", "CONFIG REWRITE", f"CDC.SLOT CREATE slot{shards} $"):
                 client.call(*words.split())
                 assert_synced(order)
             write(client, "y")
         assert order.unsynced() == []
-    assert order.renamed >= {"MANIFEST", "dump.rdb", "users.acl", "moon.conf"}
+    assert order.renamed >= {"MANIFEST", "SLOTS", "dump.rdb", "users.acl", "moon.conf"}
 
 
 def test_a_node_that_imports_a_dump(order, tmp_path):

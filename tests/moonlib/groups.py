@@ -3,7 +3,8 @@ that no test asked for, so nothing here remembers which member is primary."""
 import contextlib
 
 from moonlib.cluster import soon
-from moonlib.resp import Disconnected, ReplyError
+from moonlib.resp import Disconnected, ReplyError, encode
+from moonlib.together import let_pass
 
 NOT_NOW = (b"MOVED", b"CLUSTERDOWN", b"LOADING", b"NOREPLICAS", b"MISCONF", b"TRYAGAIN")  # After these errors, the command has not run.
 
@@ -58,3 +59,15 @@ def ask(members, *words):
                 assert error.text.startswith(NOT_NOW), error
         return None
     return soon(reply)[0]
+
+
+def hold_writes(node, keys):
+    """Sends an INCR of each key from a client of its own, and returns the clients. The writes wait for DEBUG LOCK-KEY key 0. Those from
+    another thread than their shard's have been admitted by then, and are not checked again."""
+    node.call("CONFIG", "SET", "shard-lending", "no")
+    clients = [node.client() for _ in keys]
+    for client, key in zip(clients, keys, strict=True):
+        client.call("DEBUG", "LOCK-KEY", key, 1)
+        client.send(encode(["INCR", key]))
+    let_pass(0.1, "the writes reach their shard")
+    return clients

@@ -504,11 +504,14 @@ bool steps__commit(struct attempt *a)
             if (m->has_part && a->conn != NULL) tell(a, m, COMMIT_ABORT);
         return false;
     }
+    bool has_votes = false, has_unnamed = false;
     commit_round_begin(&r, a->id);
     EACH_MEMBER (m, a) {
         assert(m->items.len == 0 && (m->has_part || !m->writes) && !(a->peeks && m->writes));
         assert(m->next == NULL || m->rank <= m->next->rank);
-        assert_slow(!m->has_voted || m->is_named);
+        has_votes |= m->has_voted;
+        has_unnamed |= m->writes != m->is_named;
+        assert(!has_votes || !has_unnamed);
         if (!m->has_part) continue;
         assert(r.count <= a->map->groups_count);
         of[r.count] = m;

@@ -154,6 +154,7 @@ static bool apply_record(struct commit_id id, uint16_t slot)
         }
         if (draft_is_about_all_keys(e.kind)) continue;
         key = db_key(e.db, e.argv[0]);
+        assert(store__shard(key.slot)->tx.admitted); /* A crash must keep all effects or none. */
         ok &= store__apply(&key, e.kind, e.argv, e.argc);
     }
     buf_free(&s.value);
@@ -406,6 +407,7 @@ static void host_write(struct commit_table *t, struct commit_part *commit, uint3
     if (what & COMMIT_AFTER_CLAIMS) logs.mask |= p->claims_all ? shards_all() : p->claimed;
     assert((logs.mask & ~worker_holds(worker_self())) == 0 && store.is_primary);
     assert(!(what & COMMIT_EFFECTS) || (commit->stage >= COMMIT_DECIDED && !commit->is_released));
+    assert(!(what & COMMIT_EFFECTS) || !commit->is_inherited || p->pending != 0);
     assert_slow(has_record(p) == ((what & COMMIT_ERASE) != 0));
     if ((what & COMMIT_ERASE) && commit->stage != COMMIT_DECIDED)
         outcome__remember(commit->id, what & COMMIT_EFFECTS ? COMMIT_COMMITTED : COMMIT_ABORTED);

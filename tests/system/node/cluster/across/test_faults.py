@@ -124,6 +124,26 @@ def test_a_restart_within_a_flush(bare, step, victims):
     bare.wait_ok()
 
 
+def test_a_part_that_is_rebuilt_claims_its_keys_until_it_knows_the_outcome(bare):
+    *primaries, front = bare.nodes
+    before, on_all_shards = count_of(front), [f"spread{n}" for n in range(40)]
+    client = hold_at("APPLY", front, primaries, [("INCR", key) for key in (*KEYS, *on_all_shards)])
+    home = next(node for node in primaries if stages(node) == ["decided"])
+    victim, key = next((node, key) for node, key in zip(primaries, KEYS, strict=True) if node is not home)
+    victim.kill()
+    home.kill()
+    victim.start()
+    soon(lambda: stages(victim) == ["prepared"] and victim.error("GET", f"{{{key}}}other") == "")
+    reader = victim.client()
+    reader.send(encode(["GET", key]))
+    let_pass(0.3, "the read arrives")
+    home.start()
+    check_outcome("APPLY", client, front, before)
+    assert reader.read_raw().split()[-1] == b"%d" % (before + 1) and front.call("DEL", *on_all_shards) == 40
+    soon(lambda: is_idle(bare.nodes))
+    bare.wait_ok()
+
+
 def test_a_part_that_is_rebuilt_applies_each_effect_in_its_database(bare):
     *primaries, front = bare.nodes
     writes = ["SET {%s}s v PXAT 9999999999999", "HSET {%s}h f v", "RPUSH {%s}l a b", "DEL {%s}1 {%s}2", "RENAME {%s}3 {%s}4"]

@@ -7,8 +7,9 @@ import pytest
 
 from moonlib.cluster import soon, start_cluster
 from moonlib.definitions import moonctl
-from moonlib.groups import groups_of, in_sync
+from moonlib.groups import groups_of, hold_writes, in_sync
 from moonlib.resp import encode
+from moonlib.together import let_pass
 from system.node.cluster.migration.test_migration import ARGS, begin, newest, outcome
 
 SLOT = 3300  # This is the slot of b.
@@ -54,6 +55,24 @@ def test_no_key_leaves_and_no_slot_counts_as_empty_before_the_replica_has_it():
             assert source.call("GET", "b") == b"1"
             replica.signal(signal.SIGCONT)
             assert mover.read_raw() == b"+OK\r\n" and counter.read_raw().startswith(b":")
+
+
+def test_no_key_counts_as_absent_while_an_earlier_write_may_create_it():
+    """A resharding tool would end the move without the key, or a client would create it on the target too."""
+    with start_cluster(primaries=2, shards=2, args=[*ARGS, "--enable-debug-command", "yes"]) as cluster:
+        (source, target), keys = cluster.primaries, [f"{{b}}{n}" for n in range(4)]
+        writers = hold_writes(source, keys)
+        mark(source, target)
+        questions = [("CLUSTER", "COUNTKEYSINSLOT", SLOT), *(("EXISTS", key) for key in keys)]
+        counter, *readers = askers = [source.client() for _ in questions]
+        for client, words in zip(askers, questions, strict=True):
+            client.send(encode(words))
+        let_pass(0.3, "the questions arrive")
+        for key in keys:
+            source.call("DEBUG", "LOCK-KEY", key, 0)
+        written = [client.read_raw() == b":1\r\n" for client in writers]
+        assert any(written) and counter.read_raw() == b":%d\r\n" % sum(written)
+        assert [client.read_raw() == b":1\r\n" for client in readers] == written
 
 
 @pytest.mark.parametrize("how", ["atomic", "key by key"])

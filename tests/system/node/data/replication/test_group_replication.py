@@ -2,6 +2,7 @@
 families on them."""
 import contextlib
 import itertools
+import re
 import select
 import socket
 import struct
@@ -12,7 +13,7 @@ from moonlib.certs import Certificates
 from moonlib.cluster import Cluster, soon, start_cluster
 from moonlib.faulty import fixture_library  # noqa: F401
 from moonlib.group_replication import STEADY, BusProxy, add_proxied_primary, add_replica, assert_equal, caught_up, copies, reader, replication, write
-from moonlib.groups import ask, hand_over, in_sync, set_mode
+from moonlib.groups import ask, hand_over, hold_writes, in_sync, set_mode
 from moonlib.resp import encode
 from moonlib.slots import key_on
 from moonlib.together import let_pass, together
@@ -219,6 +220,35 @@ def test_a_connection_may_ask_for_more_than_its_group(group, pair):
         assert fsync.read_raw() == b":3\r\n" and fsync.call("FLUSHALL") == b"OK"
         assert fsync.call("WAITAOF", 0, 1, 0)[1] == 1
         assert fsync.pipeline([["RESET"], ["CLIENT", "DURABILITY"]])[1] == b"async"
+
+
+def test_in_sync_fsync_mode_a_replica_lags_by_its_disk(group, pair):
+    """Otherwise it would stay in sync for as long as its disk hangs, and no write would commit."""
+    primary, replica, _ = group
+    set_mode(pair.nodes, "sync-fsync")
+    pair.disk.write_text("hang log-\n")
+    with primary.client() as client:
+        try:
+            send_write(primary, client, "INCR", "a")
+            soon(lambda: any(int(ms) > 500 for ms in re.findall(r"lag_ms=(\d+)", primary.text("CLUSTER", "GROUP", "INFO"))))
+            assert reader(replica).call("GET", "a") == b"1" and are_silent(client)
+        finally:
+            pair.disk.unlink()
+        assert client.read_raw() == b":1\r\n"
+
+
+def test_a_write_from_before_the_first_replica_waits_for_it():
+    with proxied(2, args=[*STEADY, "--enable-debug-command", "yes"]) as cluster:
+        primary = cluster.primary
+        cluster.wait_ok()
+        clients = hold_writes(primary, ["b"] * 4)
+        in_sync([primary, add_replica(cluster, primary, cluster.proxy)])
+        set_mode(cluster.nodes, "sync")
+        with cluster.proxy.stalled():
+            primary.call("DEBUG", "LOCK-KEY", "b", 0)
+            let_pass(0.3, "the writes run")
+            assert are_silent(*clients)
+        assert {client.read_raw() for client in clients} == {b":%d\r\n" % n for n in (1, 2, 3, 4)}
 
 
 def test_sync_fsync_waits_for_both_disks_and_for_the_rest_of_an_earlier_transaction(library, tmp_path):
