@@ -161,26 +161,39 @@ enum cli_exit peer_setting(struct peer *p, const char *name, char *out, size_t s
 
 /* ---- Connecting */
 
+/* SSL_CERT_FILE adds to the system's authorities. It may have been set for another program, so a
+ * file that cannot be loaded is ignored, as OpenSSL does. */
+static bool make_dialer(const struct target *t, struct tls_context **out, char *why, size_t size)
+{
+    const struct tls_clients rules = {.protocols = NULL};
+    struct tls_files files = {.cert = t->cert_file,
+                              .key = t->key_file != NULL ? t->key_file : t->cert_file,
+                              .ca_file = t->ca_file,
+                              .ca_dir = t->ca_dir,
+                              .key_pass = getenv("MOONCTL_KEY_PASS"),
+                              .known_cert = t->known_cert};
+    if (t->ca_file == NULL && t->ca_dir == NULL) {
+        files.ca_dir = "/etc/ssl/certs";
+        files.ca_file = getenv("SSL_CERT_FILE");
+        if (files.ca_file != NULL && tls_dialer_new(&files, &rules, out, why, size) == RC_OK)
+            return true;
+        files.ca_file = NULL;
+    }
+    return tls_dialer_new(&files, &rules, out, why, size) == RC_OK;
+}
+
 static bool shake_hands(struct peer *p)
 {
     char why[400] = "out of memory";
     const struct target *t = &p->target;
-    const struct tls_files files = {
-        .cert = t->cert_file,
-        .key = t->key_file != NULL ? t->key_file : t->cert_file,
-        .ca_file = t->ca_file,
-        .ca_dir = t->ca_file == NULL && t->ca_dir == NULL ? "/etc/ssl/certs" : t->ca_dir,
-        .key_pass = getenv("MOONCTL_KEY_PASS"),
-        .known_cert = t->known_cert};
     const char *name = t->server_name != NULL    ? t->server_name
                        : t->name_pattern == NULL ? t->host
                                                  : NULL;
     struct tls_context *context = NULL;
     p->link.failure = LINK_TLS;
     p->link.error = why;
-    bool secured = tls_dialer_new(&files, &(struct tls_clients){.protocols = NULL}, &context, why,
-                                  sizeof why) == RC_OK &&
-                   link_secure(&p->link, context, name);
+    bool secured =
+        make_dialer(t, &context, why, sizeof why) && link_secure(&p->link, context, name);
     tls_context_free(context);
     if (secured && t->name_pattern != NULL && !tls_is_named(p->link.tls, t->name_pattern)) {
         p->link.error = "no name in its certificate matches --name-pattern";

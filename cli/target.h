@@ -37,7 +37,7 @@ struct target { /* The strings in this struct are NULL unless given, and are nev
     TARGET_TEXT(0, "password-file", (t)->password_file, "FILE", "its first line is the password (MOONCTL_AUTH)"), \
     {.name = "askpass", .kind = ARGS_FLAG, .target = &(t)->ask_password, .help = "ask for the password", .shared = true}, \
     {.name = "tls", .kind = ARGS_FLAG, .target = &(t)->tls, .help = "use TLS", .shared = true}, \
-    TARGET_TEXT(0, "cacert", (t)->ca_file, "FILE", "who signed the node's certificate (the system's list)"), \
+    TARGET_TEXT(0, "cacert", (t)->ca_file, "FILE", "who signed the node's certificate (the system's list, and SSL_CERT_FILE)"), \
     TARGET_TEXT(0, "cacertdir", (t)->ca_dir, "DIR", "the same, as a directory that `openssl rehash` has indexed"), \
     TARGET_TEXT(0, "known-cert", (t)->known_cert, "FILE", "accept a node that shows this very certificate"), \
     TARGET_TEXT(0, "name-pattern", (t)->name_pattern, "GLOBS", "accept any certificate with such a name, instead of the host's"), \

@@ -131,6 +131,8 @@ def test_tls_checks_the_name(tmp_path):
         assert "mismatch" in run("ping", *tls, "--sni", "other", code=1).stderr
         assert "--cacert" in run("ping", "-p", port, "--tls", code=1).stderr
         assert "--tls" in run("ping", "-p", port, code=REFUSED).stderr
+        run("ping", "-p", port, "--cert", pair[0], "--key", pair[1], SSL_CERT_FILE=str(certs.ca))
+        run("ping", "-p", port, "--cert", pair[0], "--key", pair[1], "--known-cert", pair[0], SSL_CERT_FILE=str(tmp_path / "missing"))
 
 
 def test_a_node_that_is_gone_or_silent():
