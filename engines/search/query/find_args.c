@@ -3,6 +3,7 @@
 #include "engines/search/question.h"
 #include "engines/temporal/temporal.h"
 
+#include <ctype.h>
 #include <inttypes.h>
 #include <math.h>
 
@@ -41,21 +42,33 @@ static struct node *add_filter(struct find *f, struct arena *arena, enum node_ki
     return n;
 }
 
-/* True if FILTER's argument is a query. The other form is the name of a NUMERIC field followed by
- * two bounds. */
-static bool is_query(struct bytes text)
+/* A field name may have a leading @. */
+static bool looks_like_name(struct bytes text)
 {
-    if (text.len > 1 && text.data[0] == '@') { /* A field name may have a leading @. */
-        for (size_t i = 1; i < text.len; i++)
-            if (text.data[i] != 0 && strchr(":<>=", text.data[i]) != NULL) return true;
-        return false;
+    for (size_t i = 0; i < text.len; i++) {
+        uint8_t c = text.data[i];
+        if (c < 0x80 && !isalnum(c) && c != '_' && c != '.' && c != '$' &&
+            c != (i == 0 ? '@' : '-'))
+            return false;
     }
-    return text.len > 0 && (text.data[0] == '(' || memchr(text.data, '@', text.len) != NULL);
+    return true;
+}
+
+/* True if FILTER's argument is a query. The other form is the name of a NUMERIC field followed by
+ * two bounds. A bare name always begins that form, so that wrong or missing bounds are an error. */
+static bool is_query(const struct args *a)
+{
+    double bound;
+    bool excluded;
+    if (!args_left(a) || looks_like_name(a->v[a->at])) return false;
+    if (a->count - a->at < 2) return true;
+    struct bytes next = a->v[a->at + 1];
+    return !read_bound(&next, &bound, &excluded) && !excluded;
 }
 
 static bool read_filter(struct find *f, struct args *a, struct arena *arena, struct buf *why)
 {
-    if (args_left(a) && is_query(a->v[a->at])) {
+    if (is_query(a)) {
         if (f->queries_count == FILTER_QUERIES_MAX) return refuse(why, FIND_TOO_MANY_FILTERS);
         return args_take(a, &f->queries[f->queries_count++]);
     }

@@ -204,9 +204,18 @@ def test_the_empty_last_page_of_a_cursor_has_the_total_0(c):
     assert page == [2, [], []] and c.call("FT.CURSOR", "READ", "i", cursor) == [[0], 0]
 
 
+def test_filter_takes_any_query_or_a_field_with_bounds(c):
+    c.call("FT.CREATE", "i", "SCHEMA", "f", "TEXT", "n", "NUMERIC")
+    c.pipeline([("HSET", n, "f", text, "n", n) for n, text in enumerate(["ripe kiwi", "ripe lime", "sour lime"])])
+    for words, expected in [(["-kiwi"], [1]), (["kiw*"], [0]), (["sour | kiwi", "LIMIT", 0, 5], [0]), (["*", "INKEYS", 1, 1], [1]),
+                            (["n", "(0", "+inf"], [1]), (["@n", "-inf", 0], [0]), (["(lime)", "FILTER", "n", 0, 2], [1])]:
+        assert found(c, "ripe", "FILTER", *words) == expected, words
+
+
 def test_wrong_options_are_refused_in_redisearchs_words(c):
     make(c, "NUMERIC", 1)
-    for line, words in [("FT.SEARCH i * FILTER f (low 3", "Bad lower range: low"), ("FT.SEARCH i * GEOFILTER p 1 north 3 km", "<lat>"),
+    for line, words in [("FT.SEARCH i * FILTER f low 3", "Bad lower range: low"), ("FT.SEARCH i * FILTER f", "FILTER requires 3 arguments"),
+                        ("FT.SEARCH i * FILTER f (low 3", "Bad lower range: low"), ("FT.SEARCH i * GEOFILTER p 1 north 3 km", "<lat>"),
                         ("FT.AGGREGATE i * APPLY timefmt(@f,1)", "the format is a text"), ("FT.CREATE j SCORE 2 SCHEMA f TEXT", "Invalid score"),
                         ("FT.CREATE j SCHEMA v VECTOR HNSW 4 M 8", "Expected 4 parameters but got 2")]:
         assert words in refused(c, line), line
