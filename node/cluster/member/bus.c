@@ -8,6 +8,7 @@
 
 #include "node/cluster/member/cluster.h"
 #include "node/core/certificates.h"
+#include "node/operator/config/rows.h"
 #include "node/operator/config/tls.h"
 #include "shard/rt/sock.h"
 
@@ -28,7 +29,7 @@ uint16_t cluster_bus_port(void)
 static enum bus_tls_wish wish(void)
 {
     if (tls_opts.cluster) return BUS_TLS_YES;
-    return tls_opts.cluster_given ? BUS_TLS_NO : BUS_TLS_UNSET;
+    return config__source_of("tls-cluster") != FROM_PRESET ? BUS_TLS_NO : BUS_TLS_UNSET;
 }
 
 static uint32_t take_binds(void)

@@ -117,7 +117,7 @@ static void print_seeds(struct buf *out)
 // clang-format off
 static const struct directive rows[] = {
     BOOL("cluster-enabled", config.cluster_enabled, "no", START, FIXED),
-    ENUM("cluster-mode", cluster_opts.mode, mode_names, "redirect", LIVE),
+    ENUM("cluster-mode", cluster_opts.mode, mode_names, "redirect", LIVE, .stating_matters = true),
     U32("cluster-proxy-port", config.proxy_port, "0", 0, 65535, START),
     U32("cluster-proxy-tls-port", config.proxy_tls_port, "0", 0, 65535, START),
     ENUM("cluster-proxy-identity", proxy_identity, identity_names, "cluster", LIVE),

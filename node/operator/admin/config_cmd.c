@@ -101,6 +101,11 @@ static bool may_set_guarded(struct call *c)
     return config.enable_protected_configs == DEBUG_YES;
 }
 
+static bool needs_restart(const struct directive *d)
+{
+    return d->mode == MODE_START && (!d->before_cluster || config.cluster_enabled);
+}
+
 static bool check_name(struct call *c, uint32_t i, bool *denied_out)
 {
     const struct directive *d = config__find(c->argv[i]);
@@ -111,8 +116,7 @@ static bool check_name(struct call *c, uint32_t i, bool *denied_out)
         return false;
     }
     const char *error = NULL;
-    bool at_start = d->mode == MODE_START && (!d->before_cluster || config.cluster_enabled);
-    if (d->immutable || (at_start && !config__is_value(d, c->argv[i + 1])))
+    if (d->immutable || (needs_restart(d) && !config__is_value(d, c->argv[i + 1])))
         error = "can't set immutable config";
     else if (d->guarded && !may_set_guarded(c))
         error = "can't set protected config";
@@ -166,6 +170,12 @@ static void apply_pair(const struct directive *d, struct bytes value)
     if (d->mode == MODE_KEPT && !config__is_value(d, value)) warn_without_effect(d);
     bool ok = config__set(d, value, true, &error);
     assert(ok); /* check_pairs() has accepted the same text. */
+}
+
+/* Call this once the whole command has succeeded. A setting that needs a restart was only repeated. */
+static void note_stated(const struct directive *d)
+{
+    if (!needs_restart(d)) config__note_source(d, FROM_COMMAND);
 }
 
 /* Pauses the other workers, which read settings as plain fields. Returns false if the node is
@@ -300,6 +310,7 @@ static void relisten_join(struct call *c, void *arg, const struct bytes *answers
         }
         if (failed == 0 && !config_needs_listeners(d))
             apply_pair(d, buf_bytes(&r->text[2 * i + 1]));
+        if (failed == 0) note_stated(d);
     }
     if (!stops) set_end();
     if (failed == 0 && !stops) reply_ok(c->reply);
@@ -355,8 +366,11 @@ static void set_pairs(struct call *c)
          fsync = ok && changes(c, is_fsync);
     if (ok && listens && fsync)
         reply_error(c->reply, "ERR appendfsync cannot be set together with port, bind or tls-…");
-    for (uint32_t i = 2; ok && !listens && i < c->argc; i += 2)
-        apply_pair(config__find(c->argv[i]), c->argv[i + 1]);
+    for (uint32_t i = 2; ok && !listens && i < c->argc; i += 2) {
+        const struct directive *d = config__find(c->argv[i]);
+        apply_pair(d, c->argv[i + 1]);
+        note_stated(d);
+    }
     set_end();
     if (!ok || (listens && fsync)) return;
     if (listens)

@@ -322,6 +322,21 @@ bool config__is_value(const struct directive *d, struct bytes text)
     return same;
 }
 
+static enum config_source *sources; /* Indexed like the table. */
+
+void config__note_source(const struct directive *d, enum config_source source)
+{
+    if (sources == NULL) sources = mem_zalloc(MEM_NODE, config__count * sizeof *sources);
+    sources[d - config__table] = source;
+}
+
+enum config_source config__source_of(const char *name)
+{
+    const struct directive *d = config__find(bytes_of(name));
+    assert(d != NULL);
+    return sources != NULL ? sources[d - config__table] : FROM_PRESET;
+}
+
 /* False while settings are being loaded. Hooks do not run then, because they may depend on other
  * settings. */
 static bool started;

@@ -26,6 +26,8 @@ bool config__parse_bool(struct bytes text, bool *out);
 bool config__lenient_bool(struct bytes text, bool *out);
 void config__print(const struct directive *d, struct buf *out); /* Appends the value as text. */
 bool config__is_preset(const struct directive *d);
+/* Records what config__source_of() answers for d. */
+void config__note_source(const struct directive *d, enum config_source source);
 /* Calls the `applied` hook of every directive. The hooks are held back until this call. */
 void config__start(void);
 

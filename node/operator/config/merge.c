@@ -153,7 +153,7 @@ static const struct {
      "Moon needs no sentinel: the nodes of a cluster with one group answer its clients"},
     {"db-maxmemory", true, "give a workspace a quota instead (WS CREATE … BYTES)"},
     {"loadmodule", false,
-     "modules written for other servers cannot be loaded, their commands are unknown"},
+     "modules cannot be loaded, but JSON, search, time series and Bloom filters are built in"},
 };
 
 /* Obsolete settings. They are ignored silently, as by redis-server, and CONFIG GET does not show
@@ -329,6 +329,7 @@ static void set(const struct given *g, struct buf *why)
     if (!config__set(d, buf_bytes(&value), false, &error)) {
         refuse(g, error, why);
     } else if (config__set(d, buf_bytes(&whole), true, &error)) {
+        config__note_source(d, g->source);
         report_lookalike(g);
         report_no_effect(g);
     }
@@ -342,6 +343,7 @@ static void set_presets(void)
         const char *error = NULL;
         bool ok = config__set(&config__table[i], bytes_of(config__table[i].preset), true, &error);
         assert(ok);
+        config__note_source(&config__table[i], FROM_PRESET);
     }
 }
 
@@ -368,12 +370,6 @@ static const struct given *in_force(const char *name)
     for (uint32_t i = 0; i < count; i++)
         if (all[i].d != NULL && !all[i].over && strcmp(all[i].d->name, name) == 0) found = &all[i];
     return found;
-}
-
-enum config_source config__source_of(const char *name)
-{
-    const struct given *g = in_force(name);
-    return g != NULL ? g->source : FROM_PRESET;
 }
 
 /* Tells whether d's value results from the configuration although no line of the file may state it:

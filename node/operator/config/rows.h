@@ -57,6 +57,9 @@ struct directive {
     /* CONFIG SET accepts this MODE_START setting while cluster mode is off, to prepare CLUSTER
      * ENABLE. */
     bool before_cluster;
+    /* Stating the default value means something other than leaving the setting out. CONFIG REWRITE
+     * therefore writes it once it has been stated. */
+    bool stating_matters;
     bool guarded; /* CONFIG SET needs enable-protected-configs. */
     /* A CONFIG_SIZE may also be a share of maxmemory, as "50%". The target then holds the
      * negated percentage. */
@@ -104,9 +107,15 @@ int config__words(struct bytes text, struct bytes *words, int words_max);
 bool config__parse_addresses(struct bytes text, bool apply, char (*at)[64], uint32_t *count,
                              const char **error_out);
 void config__print_addresses(struct buf *out, const char (*at)[64], uint32_t count);
-enum config_source { FROM_PRESET, FROM_PROFILE, FROM_FILE, FROM_ENVIRONMENT, FROM_ARGUMENTS };
-/* Returns the source that a setting's value came from. It is valid only while settings are being
- * loaded. */
+enum config_source {
+    FROM_PRESET,
+    FROM_PROFILE,
+    FROM_FILE,
+    FROM_ENVIRONMENT,
+    FROM_ARGUMENTS,
+    FROM_COMMAND
+};
+/* Returns the source that a setting's value came from. FROM_COMMAND stands for CONFIG SET. */
 enum config_source config__source_of(const char *name);
 void config__warn(const char *fmt, ...) PRINTF_LIKE(1, 2);
 /* Appends a reason to *why, on a new line if it already holds one. */

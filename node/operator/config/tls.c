@@ -23,11 +23,6 @@ struct tls_files tls_files_of(const struct tls_opts *t)
                               .ciphersuites = t->ciphersuites};
 }
 
-static void apply_tls_cluster(void)
-{
-    tls_opts.cluster_given = config__source_of("tls-cluster") != FROM_PRESET;
-}
-
 // clang-format off
 static const struct directive rows[] = {
     U32("tls-port", config.tls_port, "0", 0, 65535, LIVE, .listens = true),
@@ -51,7 +46,7 @@ static const struct directive rows[] = {
     U32("tls-session-cache-timeout", tls_opts.session_s, "300", 0, INT32_MAX, LIVE),
     BOOL("tls-replication", config.tls_replication, "no", LIVE),
     TEXT("tls-replication-name", tls_opts.primary_name, "", LIVE),
-    BOOL("tls-cluster", tls_opts.cluster, "no", START, .before_cluster = true, .applied = apply_tls_cluster),
+    BOOL("tls-cluster", tls_opts.cluster, "no", START, .before_cluster = true, .stating_matters = true),
     TEXT("tls-cluster-name", tls_opts.cluster_name, "", START, .before_cluster = true),
 };
 // clang-format on

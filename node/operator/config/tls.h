@@ -21,8 +21,7 @@ struct tls_opts {
      * accepted. */
     char primary_name[256];
     /* These settings apply to the cluster bus only. */
-    /* cluster_given tells an explicit `tls-cluster no` from the default. */
-    bool cluster, cluster_given;
+    bool cluster;
     char cluster_name[256];
 };
 extern struct tls_opts tls_opts;

@@ -8,7 +8,7 @@ import struct
 import pytest
 
 from moonlib.certs import Certificates
-from moonlib.server import StartFailed, free_port, start_moon
+from moonlib.server import StartFailed, free_port, start_moon, start_process
 from moonlib.together import until
 
 ON = ["--cluster-enabled", "yes"]
@@ -126,6 +126,33 @@ def test_starts_that_are_refused(args, says):
         with start_moon(args=[*ON, "--cluster-port", free_port(), *args]):
             pass
     assert re.search(says, str(error.value)), error.value
+
+
+def test_a_stated_default_counts_when_a_node_becomes_a_cluster_and_after_a_rewrite(tmp_path):
+    """Both settings mean something else when they are left out."""
+    config = tmp_path / "moon.conf"
+    config.write_text("cluster-bus-bind 0.0.0.0\n")
+    args = ["--config", config, "--admin-port", 0, "--cluster-port", free_port()]
+    with start_process(folder=str(tmp_path), args=args) as node, node.client() as c:
+        assert b"write 'tls-cluster no'" in c.call_raw("CLUSTER", "ENABLE")
+        c.call("CONFIG", "SET", "tls-cluster", "no", "cluster-mode", "redirect")
+        assert b"tls-cluster no lets the cluster bus" in c.call_raw("CLUSTER", "ENABLE")
+        c.call("CONFIG", "SET", "cluster-bus-bind", "127.0.0.1")
+        c.call("CLUSTER", "ENABLE")
+        c.call("CONFIG", "REWRITE")
+    assert {"tls-cluster no", "cluster-mode redirect"} <= set(config.read_text().splitlines())
+    with start_process(folder=str(tmp_path), port=node.port, args=args) as node, node.client() as c:
+        assert c.call("CONFIG", "GET", "cluster-mode") == [b"cluster-mode", b"redirect"]
+
+
+def test_repeating_the_default_of_tls_cluster_does_not_turn_tls_off_for_the_next_start(certs, tmp_path):
+    config = tmp_path / "moon.conf"
+    config.touch()
+    args = ["--config", config, "--admin-port", 0, *ON, "--cluster-port", free_port(), *certs.args(certs.make("node", "DNS:node"))]
+    with start_process(args=args) as node, node.client() as c:
+        c.call("CONFIG", "SET", "tls-cluster", "no")
+        c.call("CONFIG", "REWRITE")
+    assert "tls-cluster" not in config.read_text()
 
 
 def test_the_bus_may_have_addresses_of_its_own():
