@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Measures Moon and its peers, and writes the figures of docs/reference/benchmarks.md, its charts, and the headline of README.md.
+"""Measures Moon and its peers, and writes the figures of docs/reference/benchmarks*.md, their charts, and the headline of README.md.
 
     tests/bench/page.py --redis CMD --valkey CMD --stack CMD --falkordb CMD --twemproxy CMD --corpus FOLDER
 
@@ -35,6 +35,7 @@ from servers import Failed, Server, Twemproxy, wait_until_idle
 
 ROOT = pathlib.Path(bench.ROOT)
 PAGE, README, CHARTS = "docs/reference/benchmarks.md", "README.md", "docs/reference/benchmarks"
+ENGINES_PAGE, ENGINE_SECTIONS = "docs/reference/benchmarks-engines.md", {"modules", "search", "graph"}
 NEEDS = {"redis": "Redis", "valkey": "Valkey", "stack": "Redis with RediSearch, RedisJSON, RedisBloom and RedisTimeSeries",
          "falkordb": "Redis with FalkorDB", "twemproxy": "twemproxy (nutcracker)", "corpus": "the corpus for search (see search.py)"}
 KEY_ROWS = {  # This maps a row of rows.py to its name on the page.
@@ -415,7 +416,8 @@ def write(folder, conditions, results, rates):
         if title := SECTIONS[name][1]:
             (folder / CHARTS / f"{name}.svg").write_text(result.chart(title), encoding="utf-8")
             places[name] = f"![{title}](benchmarks/{name}.svg)\n\n{places[name]}"
-    for path, some in ((PAGE, places), (README, {"headline": headline(results, rates)} if rates else {})):
+    of_engines = {name: places.pop(name) for name in ENGINE_SECTIONS & places.keys()}
+    for path, some in ((PAGE, places), (ENGINES_PAGE, of_engines), (README, {"headline": headline(results, rates)} if rates else {})):
         (folder / path).write_text(fill((ROOT / path).read_text(encoding="utf-8"), some), encoding="utf-8")
 
 
