@@ -14,11 +14,12 @@ import pytest
 from moonlib.certs import Certificates
 from moonlib.cluster import soon, start_cluster
 from moonlib.copies import Anywhere, Running, Writer, ctl, done, everything, move_slots
-from moonlib.groups import group_info, groups_of, hand_over, in_sync, set_mode
+from moonlib.groups import ask, group_info, groups_of, hand_over, in_sync, set_mode
 from moonlib.released import LEVEL_3, released_binary
 from moonlib.resp import ReplyError
 from moonlib.server import free_port, start_moon
 from moonlib.together import let_pass
+from system.cli.test_repair import damage
 
 
 def fill(servers, name, count=200):
@@ -329,3 +330,46 @@ def test_over_to_the_second_site_and_back(trips, tmp_path):
                 assert any("NOREPLICAS" in node.error("SET", "k", 1) for node in source.nodes)
                 assert everything(source.nodes) == promoted and has_reached(target, appender.lengths())
             option = "--replace-live" if forced else "--replace"
+
+
+@pytest.mark.parametrize("shards", [2, 1])
+def test_a_copy_claims_only_what_all_its_logs_hold(shards):
+    """One log of the replica loses its end, as in a power failure. If the replica claimed the other's position, it could win a recovery."""
+    def position(node):
+        return int(group_info(node)["position"].split("-")[1])
+
+    with start_cluster(primaries=1, shards=1, appendonly="yes") as cluster:
+        primary, replica = in_sync([cluster.primaries[0], cluster.add(cluster.primaries[0], shards=2)])
+        log, writes = pathlib.Path(replica.folder, "log"), [*(("INCR", f"key{n}") for n in range(20)), ("WAITAOF", 0, 1, 0)]
+        primary.connection.pipeline(writes)
+        let_pass(0.5, "the position is reported")
+        early, files = position(replica), {path: path.read_bytes() for path in (*log.glob("log-*-01-*"), log / "ENDS")}
+        primary.connection.pipeline(writes)
+        replica.kill()
+        primary.kill()
+        for path, content in files.items():
+            path.write_bytes(content)
+        replica.start(shards=shards)
+        assert soon(lambda: position(replica)) <= early
+
+
+@pytest.mark.parametrize("is_cut", [False, True])
+def test_a_copy_whose_wal_was_repaired_does_not_stand_for_its_group(is_cut):
+    with start_cluster(primaries=2, appendonly="yes") as cluster:
+        primary, replica = in_sync([cluster.primaries[0], cluster.add(cluster.primaries[0])])
+        cluster.settle()
+        set_mode([primary, replica], "sync-fsync")
+        for value in ("first", "acknowledged", "last"):
+            primary.call("SET", "b", value)
+        replica.kill()
+        primary.kill()
+        if is_cut:
+            damage(replica.folder, b"acknowledged")
+            done("data", "repair", "--yes", replica.folder)
+        shutil.rmtree(pathlib.Path(primary.folder, "log"))
+        replica.start()
+        primary.start()
+        if is_cut:
+            soon(lambda: group_info(replica).get("recovery") == "unproven")
+        else:
+            assert ask([primary, replica], "GET", "b") == b"last"

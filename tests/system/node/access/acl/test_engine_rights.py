@@ -1,4 +1,6 @@
 """ACL permissions apply in search, graphs, queues and transactions, and revoking them takes effect at once."""
+import itertools
+
 import pytest
 
 from moonlib.admin import basic, start_with_admin
@@ -179,3 +181,15 @@ def test_a_replica_keeps_its_rules_of_tls(tmp_path, setting, wrong, right):
         assert b"master_link_status:down" in c.call("INFO", "replication")
         c.call("CONFIG", "SET", setting, right)
         until(lambda: b"master_link_status:up" in c.call("INFO", "replication"))
+
+
+@pytest.mark.parametrize("lending", ["yes", "no"])
+def test_a_script_has_the_rights_of_its_caller_on_every_thread(lending):
+    """Without lending, the script travels to the thread of its key, where its client is not at hand."""
+    with start_moon(shards=2, args=["--shard-lending", lending, "--shard-threads", "all"]) as node, node.client() as admin:
+        admin.call("ACL", "SETUSER", "ann", "on", ">pw", "~{*}mine", "+@all", "-del", "db=1")
+        for c, tag in itertools.product([node.client(), node.client()], "abcd"):
+            assert c.pipeline([("AUTH", "ann", "pw"), ("SELECT", 1)]) == [b"OK", b"OK"]
+            assert c.call("EVAL", "return redis.call('set', KEYS[1], 1)", 1, f"{{{tag}}}mine") == b"OK"
+            for call in ("'del', KEYS[1]", f"'get', '{{{tag}}}other'", "'select', 0", "'move', KEYS[1], 0"):
+                assert c.call_raw("EVAL", f"return redis.call({call})", 1, f"{{{tag}}}mine").startswith(b"-"), call

@@ -77,6 +77,19 @@ def test_others_are_served_while_the_target_is_silent():
         assert c.call("STRLEN", "k") == 21
 
 
+def test_only_confirmed_keys_go_when_the_target_breaks_off():
+    keys = [b"a", b"b", b"c", b"d"]
+    with socket.create_server(("127.0.0.1", 0)) as target, start_moon() as node, node.client() as c:
+        for confirmed in range(len(keys)):
+            c.pipeline([("SET", key, 1) for key in keys])
+            c.send(b"MIGRATE 127.0.0.1 %d '' 0 60000 KEYS a b c d\r\n" % target.getsockname()[1])
+            with target.accept()[0] as link:
+                link.sendall(b"+OK\r\n" * (1 + confirmed))  # The first answers SELECT.
+                link.shutdown(socket.SHUT_WR)
+                assert c.read_raw().startswith(b"-IOERR")
+            assert sorted(c.call("KEYS", "*")) == keys[confirmed:]
+
+
 @pytest.mark.parametrize("shards, io", crossing((1, 2), IOS))
 def test_no_write_is_lost(shards, io, tmp_path):
     """Increments from before the key moves must be on the target, and later ones start again from zero."""

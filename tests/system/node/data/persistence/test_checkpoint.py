@@ -10,6 +10,7 @@ import time
 
 import pytest
 
+from moonlib import simulator
 from moonlib.faulty import fixture_faulty, fixture_library  # noqa: F401 (fixtures)
 from moonlib.pair import DEBUG
 from moonlib.resp import ReplyError, encode
@@ -409,6 +410,19 @@ def test_a_log_that_is_switched_off(shards, fsync, tmp_path):
     for log in ("no", "yes"):
         with start_moon(appendonly=log, **options, args=["--save", ""]) as node, node.client() as c:
             assert c.call("MGET", *[f"a{i}" for i in range(50)]) == accounts
+
+
+def test_a_log_stays_on_while_no_dump_can_take_its_place(tmp_path):
+    simulator.enter()  # The pause before the second try costs no time there.
+    with start_moon(appendonly="yes", folder=str(tmp_path)) as node, node.client() as c:
+        (tmp_path / "dump.rdb").mkdir()
+        c.call("CONFIG", "SET", "appendonly", "no")
+        until(lambda: node.log_tail().count("the WAL stays on") > 1 or facts(c)["aof_enabled"] == "0", pause=0.1)
+        assert c.call("SET", "k", "logged") == b"OK" and facts(c)["aof_enabled"] == "1"
+        node.kill()
+    (tmp_path / "dump.rdb").rmdir()
+    with start_moon(appendonly="yes", folder=str(tmp_path)) as node, node.client() as c:
+        assert c.call("GET", "k") == b"logged"
 
 
 def test_a_log_that_is_switched_off_without_save_points(tmp_path):

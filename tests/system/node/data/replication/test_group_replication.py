@@ -4,6 +4,7 @@ import contextlib
 import itertools
 import re
 import select
+import signal
 import socket
 import struct
 
@@ -13,7 +14,7 @@ from moonlib.certs import Certificates
 from moonlib.cluster import Cluster, soon, start_cluster
 from moonlib.faulty import fixture_library  # noqa: F401
 from moonlib.group_replication import STEADY, BusProxy, add_proxied_primary, add_replica, assert_equal, caught_up, copies, reader, replication, write
-from moonlib.groups import ask, hand_over, hold_writes, in_sync, set_mode
+from moonlib.groups import ask, groups_of, hand_over, hold_writes, in_sync, set_mode
 from moonlib.resp import encode
 from moonlib.slots import key_on
 from moonlib.together import let_pass, together
@@ -190,7 +191,8 @@ def test_in_sync_mode_every_kind_of_write_waits_wherever_it_is_in_a_pipeline(gro
     set_mode([primary, replica], "sync")
     others = [("GET", f"other{i}") for i in range(reads)]
     for words in ([("INCRBY", "a", 777)], [("MULTI",), ("INCRBY", "b", 777), ("EXEC",)], [("EVAL", "return redis.call('incrby', 'c', 777)", 0)],
-                  [("TXN", "BEGIN"), ("SET", "d", 1), ("TXN", "COMMIT"), ("ECHO", 777)]):
+                  [("TXN", "BEGIN"), ("SET", "d", 1), ("TXN", "COMMIT"), ("ECHO", 777)],
+                  *([("EVAL", f"{INCR_ALL} return 777", 1, "named", key_on(shard, 2))] for shard in range(2))):
         for commands in ([*others, *words], [*words, *others]):
             with primary.client() as client:
                 with proxy.stalled():
@@ -237,6 +239,20 @@ def test_in_sync_fsync_mode_a_replica_lags_by_its_disk(group, pair):
         assert client.read_raw() == b":1\r\n"
 
 
+def test_a_waiting_write_is_not_acknowledged_when_too_few_members_are_left():
+    with start_cluster(primaries=2, replicas=1) as cluster:
+        primary, replica = in_sync(groups_of(cluster)[0])
+        set_mode([primary, replica], "sync", "MIN-IN-SYNC", 2)
+        with primary.client() as client:
+            replica.signal(signal.SIGSTOP)
+            send_write(primary, client, "INCR", "b")
+            soon(lambda: primary.text("CLUSTER", "GROUP", "INFO").count("standing=in-sync") == 1)
+            let_pass(1, "a reply may come")
+            assert are_silent(client)
+            replica.signal(signal.SIGCONT)
+            assert client.read_raw() == b":1\r\n"
+
+
 def test_a_write_from_before_the_first_replica_waits_for_it():
     with proxied(2, args=[*STEADY, "--enable-debug-command", "yes"]) as cluster:
         primary = cluster.primary
@@ -269,6 +285,7 @@ def test_sync_fsync_waits_for_both_disks_and_for_the_rest_of_an_earlier_transact
                 primary.call("EVAL", INCR_ALL, 0, *keys)
             send_write(primary, client, "INCR", keys[0])
             assert not select.select([client.socket], [], [], 0.3)[0], (name, log)
+            assert primary.call("WAITAOF", 1, 1, 100)[name == "replica"] == 0
             (tmp_path / name).unlink()
             assert client.read_raw().startswith(b":")
 
