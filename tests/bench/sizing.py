@@ -45,6 +45,7 @@ def document(i):
                        "address": {"city": "Oslo", "zip": "64937", "street": "779 Main Street"}, "score": 84.74}, separators=(",", ":"))
 
 
+BATCH = 500
 # Each entry has the item's name, how many are created, the command that creates the i-th, and setup commands that are not measured.
 ITEMS = [
     ("string of 8 bytes", 200_000, lambda i: ("SET", key(i), value(8)), ()),
@@ -97,11 +98,12 @@ def measure(name, count, command, setup):
     with start_moon(appendonly="yes", args=["--auto-aof-rewrite-percentage", 0, "--save", "", "--admin-port", 0]) as node, node.client() as client:
         for words in setup:
             client.call(*words)
-        before = sizes(client)
-        for first in range(0, count, 500):
-            replies = client.pipeline_raw([command(i) for i in range(first, first + 500)])
+        for first in range(0, count, BATCH):
+            if first == BATCH:  # The first batch also pays for what a node allocates only once.
+                before = sizes(client)
+            replies = client.pipeline_raw([command(i) for i in range(first, first + BATCH)])
             assert not any(reply.startswith(b"-") for reply in replies), replies[0]
-        row = name, *(number((after - earlier) / count) for earlier, after in zip(before, sizes(client)))
+        row = name, *(number((after - earlier) / (count - BATCH)) for earlier, after in zip(before, sizes(client)))
     print(*row, sep="\t", flush=True)
     return row
 
