@@ -190,7 +190,7 @@ static uint8_t database_of_target(const struct request *rq)
     return db < DATABASES_MAX ? (uint8_t)db : rq->key.db;
 }
 
-/* MOVE logs no value, but the history of its destination needs an image. */
+/* MOVE logs no value, but the history of its destination needs an image, also of what has expired there. */
 static void add_moved(const struct history *h, const struct request *rq, struct images *to)
 {
     uint64_t db;
@@ -198,7 +198,12 @@ static void add_moved(const struct history *h, const struct request *rq, struct 
     struct db_key from = db_key(rq->key.db, rq->argv[1]), target = db_key((uint8_t)db, from.name);
     h = history_at(h, from.slot);
     const struct record *value = h != NULL ? db_peek(h->shard->ks, &from) : NULL;
-    if (value != NULL && temporal_records(h->shard, &target)) add_image(to, value);
+    if (value == NULL || !temporal_records(h->shard, &target)) return;
+    add_image(to, value);
+    const struct record *former = db_peek(h->shard->ks, &target);
+    if (former != NULL && record_is_due(former, reactor_now_ms(&h->shard->reactor)) &&
+        history_lacks_image(h, &target))
+        add_image(to, former);
 }
 
 /* If a command's keys have different roles, only the first and the last can be written. Keys of a
