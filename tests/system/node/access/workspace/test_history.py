@@ -252,9 +252,10 @@ def test_compacting_the_holes_of_graphs_takes_no_new_pages():
         c = tenant.client()
         while tenant.info()["bytes"] < 113 << 20:
             c.pipeline([("GRAPH.ADDNODE", key, "N", "a", "x" * 400) for key in keys])
-        c.call("TEMPORAL.RETAIN", "", 10**9)
-        until(lambda: c.pipeline([*[("DEL", key * 1237 % len(keys)) for key in keys], ("DBSIZE",)])[-1] < 2000, pause=0.2)
-        assert peak_bytes(node) < 146 << 20
+        full = peak_bytes(node)
+        c.pipeline([("DEL", key * 1237 % len(keys)) for key in range(1000)])
+        until(lambda: int(tenant.admin.call("INFO", "memory").split(b"used_memory_rss:")[1].split()[0]) < full - (12 << 20), pause=0.05)
+        assert peak_bytes(node) < full + (4 << 20)  # In the shard's own arena, the moved nodes would take 13 MiB.
 
 
 @pytest.fixture(name="hemmed_in")
