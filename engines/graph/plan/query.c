@@ -36,6 +36,7 @@ struct gquery {
     struct gquery_cache *cache;
     struct fiber *fiber;
     struct work_memory stack; /* What the fiber has touched, if it runs for a workspace. */
+    struct account_charge stack_charge; /* The same, so that it adds to the query's blocks. */
     struct gquery_options options;
     struct bytes text;
     struct parameters parameters;
@@ -64,8 +65,10 @@ static bool pay_for_stack(struct gquery *q)
 {
     if (q->stack.tenant == 0) return true;
     size_t bytes = fiber_touched_bytes(q->fiber);
-    return bytes == q->stack.held || work_memory_change(&q->stack, bytes) ||
-           gctx_fail(&q->c, "%s", ERR_BUDGET);
+    if (bytes == q->stack.held) return true;
+    if (!work_memory_change(&q->stack, bytes)) return gctx_fail(&q->c, "%s", ERR_BUDGET);
+    account_set_charge(&q->stack_charge, q->stack.tenant, bytes);
+    return true;
 }
 
 static void suspend(struct gquery *q, enum gquery_state state)
@@ -301,6 +304,7 @@ void gquery_free(struct gquery *q)
     bool deep = q->stack.held > SHALLOW_STACK_BYTES ||
                 (q->plan != NULL && q->plan->plan.op_count > SHALLOW_OPERATORS_MAX);
     work_memory_release(&q->stack);
+    account_set_charge(&q->stack_charge, 0, 0);
     gctx_release(&q->c);
     cache_release_plan(q->plan);
     cache_release_statement(q->statement);

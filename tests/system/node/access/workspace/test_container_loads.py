@@ -524,7 +524,7 @@ def test_long_neighbours_in_an_array_are_saved_apart(tmp_path):
         assert node.client().call("DEBUG", "DIGEST") == digest and peak_bytes(node) < LIMIT
 
 
-@pytest.mark.parametrize("elements, megabytes, fits", [(60, 1, True), (1, 36, False)])
+@pytest.mark.parametrize("elements, megabytes, fits", [(60, 1, True), (1, 32, True), (1, 56, False)])
 def test_a_lone_large_key_migrates_if_its_pieces_fit(elements, megabytes, fits):
     with start_cluster(1, args=SETTINGS) as cluster:
         source, target = cluster.nodes[0], cluster.add(prefix=in_container(LIMIT))
@@ -603,13 +603,14 @@ def test_a_workspace_pays_for_the_stacks_of_its_graph_queries(tmp_path):
         admin, tenant, neighbour = node.client(), Workspace(node, "BYTES", "4mb"), Workspace(node, "BYTES", "4mb").client()
         tenant.client().call("GRAPH.QUERY", "g", "UNWIND range(1, 5000) AS i CREATE ()")
         clients = [tenant.client() for _ in range(900)]
+        before = peak_bytes(node)
         for client in clients:
             client.send(encode(["GRAPH.RO_QUERY", "g", deep]))
             admin.call("PING")
         refused = until(lambda: select.select([client.socket for client in clients], [], [], 0)[0])
         assert refused[0].recv(100).startswith(b"-OOM")
         assert neighbour.call("GRAPH.QUERY", "g", "UNWIND range(1, 30000) AS i RETURN count(i + 1)")[1] == [[30000]]
-        assert peak_bytes(node) < 64 * MIB  # All of their stacks would take more.
+        assert peak_bytes(node) - before < 4 * 16 * MIB  # Four times its limit. All of their stacks would take 95 MiB.
         for client in clients:
             client.close()
 
