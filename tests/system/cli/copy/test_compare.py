@@ -98,9 +98,10 @@ def test_wrong_values_are_found_on_the_disk_of_a_site(tmp_path):
             soon(lambda: everything([site]) == everything([source]))
 
 
-def await_rounds(site_nodes, keys):
+def await_rounds(site_nodes, rounds=3):
     for node in site_nodes:
-        goal = info(node)["compare_keys"] + keys
+        keys = soon(lambda node=node: call(node, "DBSIZE"))
+        goal = info(node)["compare_keys"] + rounds * keys
         soon(lambda node=node, goal=goal: info(node)["compare_keys"] >= goal)
         assert info(node)["compare_slots_found"] == 0
 
@@ -116,10 +117,10 @@ def test_an_equal_site_never_differs(tmp_path):
         client.call("DEBUG", "SET-ACTIVE-EXPIRE", 0)
         write([source], [("SET", "over", 1, "PX", 1), ("HSET", "partly", "a", 1, "b", 1), ("HPEXPIRE", "partly", 1, "FIELDS", 1, "a"), *large_values()])
         with Writer([source], busy_writes) as writer, following(tmp_path, source, site):
-            await_rounds([site], 15000)
+            await_rounds([site])
             client.call("DEBUG", "SET-ACTIVE-EXPIRE", 1)
             writer.go_on()
-            await_rounds([site], 15000)
+            await_rounds([site])
 
 
 @pytest.mark.full
@@ -132,10 +133,10 @@ def test_an_equal_site_never_differs_through_moves_and_failovers(tmp_path):
         with Writer(source.nodes, moon_writes) as writer, following(tmp_path, source.nodes[0], site.nodes[0]):
             for event in (lambda: move_slots(in_sync(first)[0], in_sync(second)[0], 0, 4000), lambda: hand_over(in_sync(second)[1]),
                           lambda: move_slots(*site.primaries, 2000, 6000)):
-                await_rounds(site.nodes, 500)
+                await_rounds(site.nodes)
                 event()
                 writer.go_on()
-            await_rounds(site.nodes, 15000)
+            await_rounds(site.nodes, 10)
 
 
 @pytest.mark.full
@@ -145,7 +146,7 @@ def test_a_site_with_other_tag_rules_is_compared_by_key(tmp_path):
         write([source], [("SET", f"job:a:{i}", "right") for i in range(100)])
         holder = site.primaries[site.nodes[0].call("CLUSTER", "KEYSLOT", "job:a:1") >= 8192]
         with following(tmp_path, source, site.nodes[0]):
-            await_rounds([holder], 300)
+            await_rounds([holder])
             meddle(holder, ("SET", "job:a:1", "wrong"))
             soon(lambda: holder.call("GET", "job:a:1") == b"right" and info(holder)["compare_slots_left"] == 0)
             assert info(holder)["compare_slots_found"] == 1
