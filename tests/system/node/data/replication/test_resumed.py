@@ -118,7 +118,8 @@ def relay(listener, port, sent):
 
 @pytest.mark.full
 def test_a_second_site_with_more_than_its_source_sets_it_aside(tmp_path):
-    with start_moon(**OPTIONS) as source, start_moon(**OPTIONS) as site, socket.create_server(("127.0.0.1", 0)) as listener:
+    """A source without a WAL is followed through its replication stream. cluster/test_rollbacks.py rolls back one that has a WAL."""
+    with start_moon(appendonly="no") as source, start_moon(**OPTIONS) as site, socket.create_server(("127.0.0.1", 0)) as listener:
         threading.Thread(target=relay, args=(listener, source.port, encode(("SET", "key", "value"))), daemon=True).start()
         with Running(tmp_path / "import.log", "import", "follow", f"redis://127.0.0.1:{listener.getsockname()[1]}", "-p", site.port) as run:
             soon(lambda: "changes follow" in run.said())
