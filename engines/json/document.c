@@ -390,6 +390,7 @@ const struct engine_type json_type = {
     .id = VALUE_JSON,
     .may_be_offloaded = true,
     .edit_may_copy_all = true,
+    .saves_one_piece = true,
     .create = create,
     .free_slice = free_slice,
     .apply = apply,

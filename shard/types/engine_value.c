@@ -99,15 +99,18 @@ void engine_value_dequeue(struct engine_value *v)
 
 #define USUAL_SAVE_BYTES (1u << 20)
 
-bool engine_value_save(struct engine_value *v, bool (*each)(void *ctx, struct bytes effect),
-                       void *ctx)
+/* Even an empty piece needs an address. A buffer that grew to a whole value would exist twice meanwhile. */
+static size_t first_piece_bytes(const struct engine_value *v)
+{
+    return v->type->saves_one_piece ? v->type->saved_bytes(v) : 1;
+}
+
+/* Frees `piece`. */
+static bool save_through(struct buf piece, struct engine_value *v,
+                         bool (*each)(void *ctx, struct bytes effect), void *ctx)
 {
     struct engine_cursor cursor = {.frozen = false};
-    struct buf piece;
     bool more = true, ok = true;
-    buf_init(&piece, MEM_EXEC);
-    /* Allocate the buffer now, so that even an empty piece has a non-NULL address. */
-    (void)buf_room(&piece, 1);
     while (more && ok) {
         more = v->type->save(v, &cursor, &piece);
         if (more && piece.len < ENGINE_PIECE_BYTES) continue;
@@ -116,6 +119,14 @@ bool engine_value_save(struct engine_value *v, bool (*each)(void *ctx, struct by
     }
     buf_free(&piece);
     return ok;
+}
+
+bool engine_value_save(struct engine_value *v, bool (*each)(void *ctx, struct bytes effect),
+                       void *ctx)
+{
+    struct buf piece = {.tag = MEM_EXEC};
+    (void)buf_room(&piece, first_piece_bytes(v));
+    return save_through(piece, v, each, ctx);
 }
 
 bool engine_value_can_save(const struct engine_value *v, size_t more)
@@ -205,9 +216,11 @@ static void *full_try_copy(const void *full)
 {
     /* Casting away const is safe, because the value is only read. */
     struct engine_value *v = (struct engine_value *)(uintptr_t)full;
-    if (!engine_value_can_save(v, v->type->bytes(v))) return NULL;
+    struct buf piece = {.tag = MEM_EXEC};
+    if (!engine_value_can_save(v, v->type->bytes(v)) || !buf_try_room(&piece, first_piece_bytes(v)))
+        return NULL;
     struct engine_value *copy = create(v->type);
-    if (engine_value_save(v, apply_to_copy, copy)) return copy;
+    if (save_through(piece, v, apply_to_copy, copy)) return copy;
     while (!full_free_slice(copy, UINT32_MAX))
         continue;
     return NULL;

@@ -76,6 +76,7 @@ struct engine_type {
     bool may_be_offloaded;
     /* One edit of a copy-on-write copy can duplicate all that it shares with the original. */
     bool edit_may_copy_all;
+    bool saves_one_piece; /* `save` appends the whole current version in one call. */
     /* For the `committed` hook: whether it keeps a copy of the key, and how much more it allocates.
      * `bytes` covers neither, but a workspace pays for both (value_stored_bytes()). */
     bool copies_key;

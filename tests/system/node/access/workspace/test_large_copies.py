@@ -50,6 +50,7 @@ def node_with(cap, commands, megabytes, large_megabytes=39):
 
 SMALL = [word for i in range(2000) for word in (i + 2, i)]
 HASH, LIST, ZSET = [("HSET", "k", "f", LARGE, *SMALL)], [("RPUSH", "k", LARGE, *SMALL)], [("ZADD", "k", 1, LARGE, *SMALL)]
+DOCUMENT = [("JSON.SET", "k", "$", "[]"), *[("JSON.ARRAPPEND", "k", "$", *[f'"{"x" * 200}"'] * 2000)] * 100]
 # For each case, what builds the value, the megabytes of all data, and the requests.
 CASES = {
     "HINCRBYFLOAT in a TXN": (HASH, 122, in_txn("HINCRBYFLOAT", "k", "f", 1)),
@@ -61,7 +62,8 @@ CASES = {
     "ZSCAN": (ZSET, 122, [("ZSCAN", "k", 0, "COUNT", 10_000)]),
     "ARRING": ([("ARSET", "k", 0, "a", "b", LARGE)], 122, [("ARRING", "k", 2, "c")]),
     "COPY of an array": ([("ARSET", "k", 0, LARGE, "b")], 122, [("COPY", "k", "to")]),
-    "COPY of a document": ([("JSON.SET", "k", "$", "[]"), *[("JSON.ARRAPPEND", "k", "$", *[f'"{"x" * 200}"'] * 2000)] * 100], 124, [("COPY", "k", "to")]),
+    "COPY of a document": (DOCUMENT, 124, [("COPY", "k", "to")]),
+    "COPY of a document that fits only once": (DOCUMENT, 80, [("COPY", "k", "to")]),
 }
 
 
