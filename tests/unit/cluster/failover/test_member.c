@@ -16,7 +16,7 @@ struct member {
     struct topo_member me;
     uint64_t now_ms;
     struct group_heartbeat heard, sent; /* What the other member says, and what this one said. */
-    bool is_other_up, waives_lease;
+    bool is_other_up, waives_lease, are_shards_busy;
     enum { LOG_DECIDES, LOG_IS_SILENT, LOG_FAILS } log;
     bool loses_entries; /* The Raft log then applies only new epochs. */
     bool has_proposed;
@@ -41,7 +41,8 @@ static bool propose(void *ctx, uint32_t type, const void *body)
 
 static void obey(void *ctx, const struct group_orders *orders)
 {
-    ((struct member *)ctx)->report.serial = orders->serial;
+    struct member *m = ctx;
+    if (!m->are_shards_busy) m->report.serial = orders->serial;
 }
 
 static void set_lease(void *ctx, uint64_t until_ms)
@@ -153,9 +154,35 @@ static void test_a_successor_or_a_joiner_needs_the_writes_since_its_attempt_bega
             step(&m);
         }
         assert_false(is_trusted(&m));
-        m.report.replicas[0].lag_ms = 0;
+        m.report.replicas[0] = (struct group_progress){.who = life(REPLICA, 2), .lag_ms = 0};
+        step(&m);
+        assert_false(is_trusted(&m));
+        m.report.replicas[0].who = life(REPLICA, 1);
         step(&m);
         assert_true(is_trusted(&m));
+        end(&m);
+    }
+}
+
+/* Until then the Raft log may still promote the successor, or take the joiner into the in-sync set. */
+static void test_only_a_new_epoch_ends_an_attempt_whose_entry_may_be_in_flight(void **state)
+{
+    (void)state;
+    for (uint32_t hands_over = 0; hands_over < 2; hands_over++) {
+        struct member m;
+        begin(&m, PRIMARY, hands_over);
+        m.heard.flags = hands_over ? HEARTBEAT_ASKS_HANDOVER : 0;
+        while (!is_trusted(&m))
+            step(&m);
+        uint64_t bound_in = epoch(&m.world, 1), until_ms = m.now_ms + 2 * LEASE_MS;
+        m.heard.flags = 0;
+        m.report.replicas[0].lag_ms = GROUP_NO_STREAM;
+        for (; epoch(&m.world, 1) == bound_in; step(&m)) {
+            const struct group_orders *o = group_status(m.group).orders;
+            assert_true(o->replicas[0].awaited && (o->service == GROUP_SERVE) == !hands_over);
+            assert_true(m.now_ms < until_ms);
+        }
+        assert_string_equal(state_after_steps(&m), "serving");
         end(&m);
     }
 }
@@ -252,6 +279,23 @@ static void test_a_successor_that_was_named_in_an_earlier_epoch_is_none(void **s
     end(&m);
 }
 
+/* Until then a full sync could begin, and delete the candidate's data. */
+static void test_a_candidate_waits_until_its_shards_have_stopped_replicating(void **state)
+{
+    (void)state;
+    struct member m;
+    begin(&m, REPLICA, true);
+    assert_string_equal(state_after_steps(&m), "following");
+    m.is_other_up = false;
+    m.are_shards_busy = true;
+    let_pass(&m, 2 * LEASE_MS);
+    assert_int_equal(m.proposed_ms[TOPO_PROMOTE], 0);
+    m.report.serial = group_status(m.group).orders->serial;
+    step(&m);
+    assert_int_not_equal(m.proposed_ms[TOPO_PROMOTE], 0);
+    end(&m);
+}
+
 static void expect_candidacy_after(struct member *m, uint64_t lease_ms)
 {
     m->is_other_up = false;
@@ -317,21 +361,48 @@ static void test_a_recovery_waits_for_a_member_that_is_down_only_if_it_was_in_sy
     }
 }
 
+static void test_a_recovery_in_sync_mode_needs_a_whole_wal_and_a_fresh_report(void **state)
+{
+    (void)state;
+    enum { SOUND, NO_WAL, TORN, REPAIRED, OLD_REPORT };
+    for (uint32_t flaw = SOUND; flaw <= OLD_REPORT; flaw++) {
+        struct member m;
+        begin(&m, PRIMARY, true);
+        ok(&m.world, GROUP_MODE, .group = gid(1), .mode = TOPO_SYNC, .min_isr = 1);
+        restart_from_disk(&m, PRIMARY);
+        m.report.persistent = flaw != NO_WAL;
+        m.report.lineage.offset[0] = flaw == TORN ? 0 : 9;
+        m.report.lineage.flags = flaw == REPAIRED ? LINEAGE_CUT : 0;
+        /* The replica is back without data. */
+        ok(&m.world, NODE_JOIN, .node = info(REPLICA, 2));
+        m.is_other_up = m.heard.has_lineage = true;
+        m.heard.incarnation = 2;
+        m.heard.rating = RATING_NONE;
+        for (uint64_t until_ms = m.now_ms + 2 * LEASE_MS; m.now_ms < until_ms; step(&m))
+            m.heard.epoch = epoch(&m.world, 1) - (flaw == OLD_REPORT);
+        assert_int_equal(m.proposed_ms[TOPO_PROMOTE] != 0, flaw == SOUND);
+        end(&m);
+    }
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_a_replica_restarts_while_it_is_proposed_for_the_in_sync_set),
         cmocka_unit_test(test_the_successor_restarts_during_a_handover),
         cmocka_unit_test(test_a_successor_or_a_joiner_needs_the_writes_since_its_attempt_began),
+        cmocka_unit_test(test_only_a_new_epoch_ends_an_attempt_whose_entry_may_be_in_flight),
         cmocka_unit_test(test_a_lease_lasts_as_long_as_the_replica_has_granted),
         cmocka_unit_test(test_a_lease_of_the_log_counts_from_the_proposal_of_a_decided_entry),
         cmocka_unit_test(test_only_an_async_primary_may_waive_its_lease),
         cmocka_unit_test(test_another_process_of_the_replica_grants_no_lease),
         cmocka_unit_test(test_a_new_primary_serves_no_reads_while_too_few_are_in_sync),
         cmocka_unit_test(test_a_successor_that_was_named_in_an_earlier_epoch_is_none),
+        cmocka_unit_test(test_a_candidate_waits_until_its_shards_have_stopped_replicating),
         cmocka_unit_test(test_a_replica_keeps_the_longest_promise_that_it_has_made),
         cmocka_unit_test(test_a_takeover_keeps_the_promise_of_the_previous_process),
         cmocka_unit_test(test_a_recovery_waits_for_a_member_that_is_down_only_if_it_was_in_sync),
+        cmocka_unit_test(test_a_recovery_in_sync_mode_needs_a_whole_wal_and_a_fresh_report),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -3,6 +3,7 @@
  * find everything that was durable. */
 #include "shard/journal/checkpoint.h"
 
+#include <errno.h>
 #include <setjmp.h>
 #include <signal.h>
 #include <stdarg.h>
@@ -284,6 +285,60 @@ static void test_power_loss_finds_a_missing_safeguard(void **state)
     }
 }
 
+/* ---- Disk errors */
+
+/* Writes a checkpoint, and commits it if its log says that it is whole. */
+static void try_checkpoint(struct campaign *c)
+{
+    struct journal_checkpoint_stats stats;
+    enum rc rc;
+    begin_checkpoint(c);
+    for (uint32_t i = 0; i < COUNTERS; i++)
+        put(c, c->k[0], SAVED, i, c->cut.at[i], 0, 0);
+    while ((rc = journal_checkpoint_close(c->cp, c->k[0], false)) == RC_AGAIN)
+        jworld_turn(&c->w, 1000);
+    if (rc != RC_OK)
+        journal_checkpoint_drop(c->cp, c->w.io);
+    else if (journal_checkpoint_commit(c->cp, c->w.io, &stats, &c->w.why) != RC_OK)
+        assert_int_equal(stats.files_removed, 0);
+}
+
+/* Returns whether the fault fired. Without the last sync, either MANIFEST may survive. */
+static bool fail_once(uint32_t ops, uint64_t nth, uint64_t seed)
+{
+    struct campaign *c = mem_zalloc(MEM_TEST, sizeof *c);
+    jworld_init(&c->w, io_sim_new(seed, NULL));
+    c->w.segment_bytes = 2 * BLOCK_BYTES;
+    c->w.fsync = JOURNAL_EVERYSEC;
+    rng_seed(&c->rng, 1);
+    assert_int_equal(jworld_recover(&c->w, 1), RC_OK);
+    assert_int_equal(jworld_start(&c->w), RC_OK);
+    for (uint32_t i = 0; i < 3 * COUNTERS; i++)
+        add(c, i % COUNTERS, 0, 0);
+    assert_true(jworld_settle(&c->w, 3000000));
+    c->durable = c->now;
+    io_sim_fault(c->w.sim, ops, nth, -EIO, false);
+    try_checkpoint(c);
+    bool fired = io_sim_heal(c->w.sim);
+    io_sim_crash(c->w.sim);
+    jworld_abandon(&c->w);
+    recover(c);
+    jworld_free(&c->w);
+    mem_free(MEM_TEST, c, sizeof *c);
+    return fired;
+}
+
+static void test_every_operation_fails_once_before_the_power_does(void **state)
+{
+    (void)state;
+    for (uint64_t seed = 1; seed <= 8; seed++) {
+        uint64_t nth = 1;
+        while (fail_once(seed == 1 ? IO_SIM_ALL : IO_SIM_SYNC, nth, seed))
+            nth++;
+        assert_true(nth > 3);
+    }
+}
+
 /* ---- Concurrent readers of the WAL */
 
 static void count_log(void *ctx, const char *name)
@@ -439,6 +494,7 @@ int main(void)
         cmocka_unit_test(test_a_short_wal_has_small_segments),
         cmocka_unit_test(test_segments_of_a_checkpoint_may_differ_in_size),
         cmocka_unit_test(test_power_loss),
+        cmocka_unit_test(test_every_operation_fails_once_before_the_power_does),
         cmocka_unit_test(test_power_loss_finds_a_missing_safeguard)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

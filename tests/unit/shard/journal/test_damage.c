@@ -2,6 +2,7 @@
  * either refuse and name the position, or cleanly cut off a tail. It must never return a record
  * that was not written, and a repair must leave a WAL that opens. JOURNAL_DAMAGE_STEP=1 also tests
  * every byte of the large fixture. */
+#include <errno.h>
 #include <fcntl.h>
 #include <setjmp.h>
 #include <stdarg.h>
@@ -259,6 +260,75 @@ static void test_repair(void **state)
     unload(&g);
 }
 
+/* ---- Damage in the open generation must not be taken for a torn tail, and cut off */
+
+#define FIRST_FILE JLIB_DIR "/log/log-00000001-00-00000000000000000000"
+
+struct damage {
+    const char *proof;
+    enum journal_fsync fsync;
+    uint32_t records, record_bytes; /* Each record has its own frame. */
+    bool is_stopped, loses_file;
+};
+
+static void write_out(struct jworld *w)
+{
+    do
+        jworld_turn(w, 1000);
+    while (journal__is_busy(w->log[0].j));
+}
+
+static void write_and_damage(struct jworld *w, const struct damage *d)
+{
+    static uint8_t value[5 * BLOCK_BYTES];
+    memset(value, 'v', sizeof value);
+    const struct bytes arg = bytes_view(value, d->record_bytes);
+    jworld_init(w, io_sim_new(1, NULL));
+    w->fsync = d->fsync;
+    w->segment_bytes = 4 * BLOCK_BYTES;
+    assert_int_equal(jworld_recover(w, 1), RC_OK);
+    assert_int_equal(jworld_start(w), RC_OK);
+    for (uint32_t i = 0; i < d->records; i++) {
+        journal_append(w->log[0].j, &(struct journal_head){.opcode = 1}, &arg, 1);
+        write_out(w);
+    }
+    if (d->is_stopped) { /* `appendonly no` logs the stop before it syncs. */
+        journal__append_closed(w->log[0].j);
+        journal__seal(w->log[0].j, w->log[0].j->hlc_us);
+        journal__flush(w->log[0].j);
+        write_out(w);
+    }
+    jworld_abandon(w);
+    if (d->loses_file)
+        assert_int_equal(w->io->ops->file_unlink(w->io, FIRST_FILE), 0);
+    else
+        assert_true(io_sim_flip_bit(w->sim, FIRST_FILE, 8 * (BLOCK_BYTES + 100)));
+}
+
+static void test_each_proof_of_damage_is_enough(void **state)
+{
+    (void)state;
+    static const struct damage damages[] = {
+        {"shows that it was synced", JOURNAL_ALWAYS, 2, 200, false, false},
+        {"a clean stop follows", JOURNAL_NO, 1, 200, true, false},
+        {"written whole", JOURNAL_NO, 2, 3000, false, false},
+        {"a file is missing", JOURNAL_NO, 1, 5 * BLOCK_BYTES, false, true}};
+    for (const struct damage *d = damages; d < damages + COUNT_OF(damages); d++) {
+        struct jworld w;
+        write_and_damage(&w, d);
+        /* A read error must not hide the proof. The last round has none. */
+        for (uint64_t nth = 1, fired = true; fired; nth++) {
+            io_sim_fault(w.sim, IO_SIM_READ, nth, -EIO, false);
+            enum rc rc = jworld_recover(&w, 1);
+            fired = io_sim_heal(w.sim);
+            assert_true(rc == RC_CORRUPT || (fired && rc == RC_IO));
+        }
+        if (memmem(w.why.data, w.why.len, d->proof, strlen(d->proof)) == NULL)
+            fail_msg("not \"%s\": %.*s", d->proof, (int)w.why.len, (const char *)w.why.data);
+        jworld_free(&w);
+    }
+}
+
 int main(void)
 {
     log_set_level(LOG_NOTHING);
@@ -267,6 +337,7 @@ int main(void)
         cmocka_unit_test(test_every_length),
         cmocka_unit_test(test_missing_files),
         cmocka_unit_test(test_repair),
+        cmocka_unit_test(test_each_proof_of_damage_is_enough),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -141,6 +141,7 @@ static void test_every_operation_of_a_restart_fails_once(void **state)
             jworld_close(&w, true);
         else
             assert_true(w.why.len > 0 || w.logs == 0);
+        assert_true(rc == RC_OK || rc == RC_IO); /* It is neither damage nor the end of the WAL. */
         refused += rc != RC_OK;
         io_sim_crash(w.sim);
         assert_int_equal(jworld_recover(&w, 1), RC_OK);
