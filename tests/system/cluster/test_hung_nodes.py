@@ -8,9 +8,10 @@ import pytest
 
 from moonlib.cluster import soon, start_cluster
 from moonlib.faulty import fixture_library  # noqa: F401
-from moonlib.group_replication import reader
+from moonlib.group_replication import reader, replication
 from moonlib.groups import ask, group_info, groups_of, hand_over, in_sync, set_mode
 from moonlib.resp import encode
+from moonlib.together import let_pass
 
 ENDLESS = b"*3\r\n$4\r\nEVAL\r\n$17\r\nwhile true do end\r\n$1\r\n0\r\n"
 
@@ -145,6 +146,25 @@ def test_a_primary_without_a_lease_neither_answers_nor_vouches_for_its_replica()
             soon(lambda: group_info(primary)["state"] == "no-lease")
             assert not select.select([admitted.socket], [], [], 5)[0] or b"old" not in admitted.socket.recv(100)
             soon(lambda: bounded.call_raw("GET", "key").startswith(b"-"))
+
+
+@pytest.mark.parametrize("state", ["no-lease", "too-few-in-sync"])
+def test_a_primary_that_takes_no_writes_lets_no_key_expire(state):
+    """Its successor may have made the key persistent, and subscribers would hear of a deletion that no replica can confirm."""
+    with pair() as cluster:
+        set_mode(cluster.group, "sync", "MIN-IN-SYNC", 2)
+        ask(cluster.group, "SET", "key", 1, "EX", 8)
+        primary, replica = in_sync(cluster.group)
+        silent = [replica, cluster.nodes[2]] if state == "no-lease" else [replica]
+        for node in silent:
+            node.signal(signal.SIGSTOP)
+        soon(lambda: group_info(primary)["state"] == state)
+        before = replication(primary)["master_repl_offset"]
+        let_pass(9, "the key's time ends")
+        assert replication(primary)["master_repl_offset"] == before
+        for node in silent:
+            node.signal(signal.SIGCONT)
+        soon(lambda: ask(cluster.group, "DBSIZE") == 0)
 
 
 def test_a_replica_that_does_not_know_its_group_yet_takes_a_token():

@@ -9,6 +9,7 @@ from moonlib.across import PROXY, apart, is_idle, slot_of
 from moonlib.cluster import soon, start_cluster
 from moonlib.groups import groups_of, in_sync, serving
 from moonlib.resp import encode
+from moonlib.slots import shard_of
 from moonlib.together import until
 from system.node.cluster.across.test_faults import count_of, hold_at, stages
 
@@ -87,6 +88,24 @@ def test_a_pop_from_its_first_key_waits_for_the_replica(cluster, members, fill, 
     assert not have_answers(client)
     members[0][1].signal(signal.SIGCONT)
     assert b"x" in client.read_raw()
+
+
+@pytest.mark.parametrize("read", ["GET", "WATCH", "FT.SEARCH"])
+def test_a_decision_is_in_the_stream_of_each_shard_that_it_has_read(cluster, members, read):
+    """A replica then applies it only after the writes that it depends on. The home is the only node that writes."""
+    def offsets():
+        return [int(text) for text in home.text("CLIENT", "TOKEN").split("-")[-2:]]
+
+    home = members[0][0]
+    guard = next(key for n in range(99) if shard_of(key := apart(f"guard{n}-")[0], 2) != shard_of(KEYS[0], 2))
+    work = [("GET", KEYS[1]), ("SET", KEYS[0], 1)]
+    commands = {"GET": [("MULTI",), ("GET", guard), *work, ("EXEC",)], "WATCH": [("WATCH", guard), ("MULTI",), *work, ("EXEC",)],
+                "FT.SEARCH": [("TXN", "BEGIN"), ("FT.SEARCH", "idx", "word"), *work, ("TXN", "COMMIT")]}[read]
+    soon(lambda: is_idle(cluster.nodes))
+    before = offsets()
+    with cluster.front.client() as client:
+        assert client.pipeline(commands)[-1] in (b"OK", [None, b"OK"], [None, None, b"OK"])
+    assert all(new > old for new, old in zip(offsets(), before, strict=True))
 
 
 @pytest.mark.full

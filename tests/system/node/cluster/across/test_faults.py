@@ -13,13 +13,14 @@ import threading
 import pytest
 
 from moonlib.across import PROXY, apart, counter, is_idle, slot_of
-from moonlib.cluster import soon, start_cluster
+from moonlib.cluster import SLOTS, soon, start_cluster
 from moonlib.copies import ctl, done, move_slots
 from moonlib.groups import groups_of, hand_over, in_sync, serving, set_mode
 from moonlib.resp import ReplyError, encode
 from moonlib.server import ROOT, start_moon
 from moonlib.setups import FULL
 from moonlib.together import let_pass, until, until_at_rest
+from system.node.cluster.migration.test_migration import begin, outcome
 from system.node.data.cdc.test_cdc_cluster import checkpoint
 
 KEYS = apart()
@@ -144,6 +145,31 @@ def test_a_part_that_is_rebuilt_claims_its_keys_until_it_knows_the_outcome(bare)
     bare.wait_ok()
 
 
+def test_a_flush_that_is_rebuilt_takes_all_keys_but_no_later_write(bare):
+    *primaries, front = bare.nodes
+    keys = [f"spread{n}" for n in range(40)]
+    front.call("MSET", *(word for key in keys for word in (key, 5)))
+    soon(lambda: is_idle(bare.nodes))
+    client = hold_at("APPLY", front, primaries, [("FLUSHALL",)])
+    home = next(node for node in primaries if stages(node) == ["decided"])
+    victim = next(node for node in primaries if node is not home)
+    own = [key for key in keys if slot_of(key) * 3 // SLOTS == primaries.index(victim)]
+    victim.kill()
+    home.kill()
+    victim.start()
+    soon(lambda: stages(victim) == ["prepared"] and "serving" in victim.text("CLUSTER", "GROUP", "INFO"))
+    writers = [victim.client() for _ in own]
+    for writer, key in zip(writers, own, strict=True):
+        writer.send(encode(["INCR", key]))
+    let_pass(0.3, "the writes arrive")
+    home.start()
+    front.call("DEBUG", "HOLD-COMMITS", "NONE")
+    assert client.read_raw().startswith(b"*") and {writer.read_raw() for writer in writers} == {b":1\r\n"}
+    soon(lambda: is_idle(bare.nodes))
+    bare.wait_ok()
+    assert front.call("DEL", *keys) == len(own)
+
+
 def test_a_part_that_is_rebuilt_applies_each_effect_in_its_database(bare):
     *primaries, front = bare.nodes
     writes = ["SET {%s}s v PXAT 9999999999999", "HSET {%s}h f v", "RPUSH {%s}l a b", "DEL {%s}1 {%s}2", "RENAME {%s}3 {%s}4"]
@@ -252,6 +278,24 @@ def test_a_slot_waits_for_its_transaction_and_records_stay_hidden(bare):
     for node, cursor in zip(primaries, cursors, strict=True):
         changes = str(node.call("CDC.READ", "*", cursor, "FORMAT", "RESP"))
         assert "moon part" not in changes and "key" in changes
+
+
+def test_no_slot_leaves_a_node_that_has_yet_to_flush():
+    """The target owns no slots, so it has no part in the flush and would keep the keys."""
+    with start_cluster(primaries=3, args=PROXY) as cluster:
+        front = cluster.add()
+        cluster.settle()
+        cluster.wait_ok()
+        front.call("MSET", *(word for key in KEYS for word in (key, 5)))
+        soon(lambda: is_idle(cluster.nodes))
+        client = hold_at("APPLY", front, cluster.nodes[:3], [("FLUSHALL",)])
+        source, key = next((node, key) for node, key in zip(cluster.nodes, KEYS, strict=False) if stages(node) == ["prepared"])
+        begin(source, front, slot_of(key), slot_of(key))
+        let_pass(0.5, "the slot would leave now")
+        front.call("DEBUG", "HOLD-COMMITS", "NONE")
+        assert client.read_raw() == b"*1\r\n+OK\r\n"
+        outcome(source)
+        assert count_of(front) == 0
 
 
 @pytest.mark.full

@@ -36,7 +36,8 @@ def copied_but_for_last_changes(**target_options):
         source.call("INCR", "b")
         source.client().pipeline([("SELECT", 3), ("RPUSH", "b", "late")])
         yield cluster, source, replica, target
-        assert target.client().pipeline([("SELECT", 3), ("LRANGE", "b", 0, -1)])[1] == [b"early", b"late"]
+        owner = target if outcome(source) == b"success" else source
+        assert owner.client().pipeline([("SELECT", 3), ("LRANGE", "b", 0, -1)])[1] == [b"early", b"late"]
 
 
 def test_a_slot_waits_for_the_replica_of_the_target():
@@ -68,3 +69,33 @@ def test_a_slot_waits_for_the_disk_of_the_target_and_takes_no_write_meanwhile(li
         assert outcome(source) == outcome(target) == b"success"
         replies = [client.read_raw() for client in clients]
         assert all(reply.removeprefix(b"*1\r\n").startswith(b"-") for reply in replies) and target.call("GET", "b") == b"2", replies
+
+
+@contextlib.contextmanager
+def before_the_freeze(**target_options):
+    """The target holds back the last round of changes. What is written meanwhile is sent only when the slot is frozen."""
+    with copied_but_for_last_changes(**target_options) as (_, source, replica, target):
+        target.call("CLIENT", "PAUSE", 600000, "WRITE")
+        replica.signal(signal.SIGCONT)
+        assert source.call("WAIT", 1, 0) == 1
+        let_pass(0.3, "the round is sent")
+        yield source, replica, target
+
+
+def test_a_frozen_slot_waits_for_the_replica_of_the_source():
+    with before_the_freeze() as (source, replica, target):
+        stop(replica)
+        assert source.call("INCR", "b") == 3
+        target.call("CLIENT", "UNPAUSE")
+        soon(lambda: newest(source)[b"state"] != b"replicating")
+        let_pass(1, "the migration must not end")
+        assert newest(source)[b"state"] == b"switching"
+        replica.signal(signal.SIGCONT)
+        assert outcome(source) == outcome(target) == b"success" and target.call("GET", "b") == b"3"
+
+
+def test_a_slot_stays_if_the_target_refuses_one_of_its_last_changes():
+    with before_the_freeze(args=[*ARGS, "--databases", 4]) as (source, _, target), source.client() as client:
+        client.pipeline([("SELECT", 9), ("SET", "b", "last")])
+        target.call("CLIENT", "UNPAUSE")
+        assert outcome(source) == b"failed" and client.call("GET", "b") == b"last"

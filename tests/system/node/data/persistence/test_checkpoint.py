@@ -273,6 +273,19 @@ def test_a_stop_in_the_midst(shards, tmp_path):
         assert c.call("DBSIZE") == 100_000
 
 
+@pytest.mark.parametrize("log", (0, 1))
+def test_one_shard_that_fails_gives_the_whole_checkpoint_up(faulty, log):
+    f = faulty(2, "everysec", DEBUG)
+    with f.node.client() as c:
+        c.call("DEBUG", "POPULATE", 20_000)
+        f.order.write_text(f"fail log-00000002-{log:02d}-\n")
+        assert c.call("BGREWRITEAOF") == STARTED
+        assert wait_over(c)["aof_last_bgrewrite_status"] == "err" and "abandoned" in f.node.log_tail()
+    f.node.kill()
+    with f.start() as again, again.client() as c:
+        assert c.call("DBSIZE") == 20_000
+
+
 def test_a_full_disk(small_disk):
     """The disk has space for the WAL, but not for another copy of all keys. The checkpoint fails, and the old WAL stays in use."""
     where = small_disk(160 << 20)

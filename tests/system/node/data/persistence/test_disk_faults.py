@@ -424,6 +424,50 @@ def test_the_policy_is_changed_after_a_log_failed(faulty, shards, before):
             assert c.call_raw("SET", key, "x").startswith(b"-MISCONF")
 
 
+@pytest.mark.parametrize("lending", ["yes", "no"])
+def test_no_way_of_writing_is_acknowledged_before_its_sync_or_after_that_has_failed(faulty, lending):
+    """Each way runs on a connection of each shard. Shard 1 is asleep when the WAL of shard 0 fails, so some replies are unfinished then."""
+    f = faulty(2, "always", [*DEBUG, "--shard-lending", lending, "--pipeline-order", "relaxed"])
+    until_prepared(f.node, 2)
+    pair = Pair(f.node)
+    write = ("INCRBY", pair.a, 1)
+    ways = [[write], [("EVAL", "return redis.call('INCR', KEYS[1])", 1, pair.a)], [("TXN", "BEGIN"), ("SET", pair.a2, 1), ("TXN", "COMMIT")],
+            [("MULTI",), write, ("EXEC",)], [("MULTI",), write, ("PUBLISH", "news", 1), ("EXEC",)], [("BLMOVE", f"{{{pair.a}}}from", f"{{{pair.a}}}to", "LEFT", "LEFT", 0)]]
+    clients = [(pair.on(shard), way) for way in ways for shard in (0, 1)]
+    unfinished = [(pair.on(0), way) for way in ([("GET", pair.b), write], [("MULTI",), write, ("CLIENT", "LIST"), ("EXEC",)])]
+    assert not any(raw.startswith(b"-") for c, way in clients for raw in c.pipeline_raw(way[:-1]))
+    f.tell("hang", log=0)
+    for c, way in clients:
+        c.send(encode(way[-1]))
+        until_at_rest(f.node.pid)
+    pair.on(0).send(encode(["RPUSH", f"{{{pair.a}}}from", 1, 2]))
+    until_at_rest(f.node.pid)
+    assert [way for c, way in clients if has_reply(c)] == []
+    pair.on(1).send(encode(["DEBUG", "SLEEP", 1]))
+    until_at_rest(f.node.pid)
+    for c, way in unfinished:
+        c.send(b"".join(map(encode, way)))
+    until_at_rest(f.node.pid)
+    f.tell("fail", log=0)
+    assert [way for c, way in clients if c.read_raw() != UNKNOWN] == []
+    assert [[c.read_raw() for _ in way][-1] for c, way in unfinished] == [UNKNOWN] * 2
+
+
+def test_a_held_reply_fails_with_its_wal_although_the_policy_has_changed_meanwhile(faulty):
+    f = faulty(2, "always", DEBUG)
+    until_prepared(f.node, 2)
+    pair = Pair(f.node)
+    clients = [pair.on(0), pair.on(1)]
+    f.tell("hang", log=0)
+    for c in clients:
+        c.send(encode(["INCR", pair.a]))
+    until_at_rest(f.node.pid)
+    pair.on(1).send(encode(["CONFIG", "SET", "appendfsync", "everysec"]))
+    until_at_rest(f.node.pid)
+    f.tell("fail", log=0)
+    assert [c.read_raw() for c in clients] == [UNKNOWN] * 2
+
+
 def test_a_sync_releases_only_the_replies_that_it_covers(faulty):
     """Each pipeline begins with a read that waits for the first write, and ends with a write that needs the next sync."""
     f = faulty(2, "always", DEBUG)

@@ -224,6 +224,14 @@ def test_a_connection_may_ask_for_more_than_its_group(group, pair):
         assert fsync.pipeline([["RESET"], ["CLIENT", "DURABILITY"]])[1] == b"async"
 
 
+@pytest.mark.parametrize("shard", range(2))
+def test_wait_counts_no_replica_that_lacks_a_write_of_any_shard(group, shard):
+    primary, _, proxy = group
+    with proxy.stalled():
+        primary.call("SET", key_on(shard, 2), 1)
+        assert primary.call("WAIT", 1, 50) == 0
+
+
 def test_in_sync_fsync_mode_a_replica_lags_by_its_disk(group, pair):
     """Otherwise it would stay in sync for as long as its disk hangs, and no write would commit."""
     primary, replica, _ = group
@@ -251,6 +259,13 @@ def test_a_waiting_write_is_not_acknowledged_when_too_few_members_are_left():
             assert are_silent(client)
             replica.signal(signal.SIGCONT)
             assert client.read_raw() == b":1\r\n"
+
+
+def test_sync_fsync_refuses_writes_while_an_in_sync_replica_has_no_wal():
+    with start_cluster(1, appendonly="yes", args=STEADY) as cluster:
+        primary, _ = in_sync([cluster.primaries[0], cluster.add(cluster.primaries[0], appendonly="no")])
+        primary.call("CLIENT", "DURABILITY", "sync-fsync")
+        assert "needs appendonly yes" in primary.error("SET", "a", 1)
 
 
 def test_a_write_from_before_the_first_replica_waits_for_it():
@@ -462,6 +477,23 @@ def test_a_killed_primary_returns_and_drops_what_only_it_had():
         for client in map(reader, (old, other)):
             soon(lambda c=client: c.pipeline([("GET", key) for key in "abcde"]) == expected)
         assert replication(old)["flow_repaired_slots"] == 3 and copies(other) == before
+
+
+def test_a_killed_primary_returns_and_takes_back_a_flush_that_only_it_had():
+    with proxied(2, appendonly="yes", args=["--cluster-replica-no-failover", "yes"]) as cluster:
+        old = cluster.primary
+        new, _ = (add_replica(cluster, old, cluster.proxy) for _ in range(2))
+        cluster.settle()
+        in_sync(cluster.nodes)
+        write(old, (("SET", key, "kept") for key in "abcd"))
+        caught_up(old, *cluster.nodes[1:])
+        with cluster.proxy.cut():
+            ask([old], "FLUSHALL")
+            old.kill()
+        soon(lambda: new.error("CLUSTER", "FAILOVER", "TAKEOVER") == "" or new.call("ROLE")[0] == b"master")
+        old.start()
+        in_sync(cluster.nodes)
+        assert reader(old).call("DBSIZE") == 4
 
 
 def test_a_replica_that_stops_leaves_the_only_vote_to_its_primary():
