@@ -44,7 +44,7 @@ def test_what_the_previous_release_did_not_count_starts_within_the_limit(tmp_pat
     with start_process(prefix=in_container(LIMIT), args=["--maxmemory", "64mb"], **options) as node:
         assert neighbour.client(node).call("DBSIZE") == 24 * 16
         assert "is suspended" in refusal(tenant.client(node), "FT.SEARCH", SHAPES[shape][0] - 1, "*")
-        if quota:
+        if quota and not has_checkpoint:  # A checkpoint brings the quota after the indexes, which then keep their memory.
             until(lambda: stores(neighbour.client(node), 30))
         assert peak_bytes(node) < LIMIT
 
