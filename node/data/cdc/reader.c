@@ -213,6 +213,14 @@ static enum rc read_slice(struct cdc_job *job, bool keeps)
     return rc;
 }
 
+/* True if a checkpoint has passed the cursor. Nothing holds the WAL for a job that only seeks its end. */
+static bool is_overtaken(const struct cdc_cursor *at)
+{
+    struct cdc_cursor origin;
+    cdc_origin(&reader.log, false, &origin);
+    return cdc_cursor_lags(at, &origin);
+}
+
 static enum progress run_at_cursor(struct cdc_job *job)
 {
     struct cdc_request *rq = &job->rq;
@@ -221,6 +229,10 @@ static enum progress run_at_cursor(struct cdc_job *job)
      * that splits no transaction. */
     bool seeks = rq->start == CDC_FROM_END, hurried = job->hurried || node.stopping;
     if (rc == RC_OK && (seeks || rq->verb == CDC_READ)) rc = read_slice(job, !seeks);
+    if (rc == RC_NOTFOUND && seeks && is_overtaken(&rq->cursor)) {
+        close_feed(&job->feed);
+        return JOB_GOES_ON;
+    }
     if (rc == RC_CLOSED || rc == RC_TOOBIG)
         return cdc_reader_step_back(job, rc == RC_CLOSED ? RC_NOMEM : rc);
     if (rc != RC_OK && rc != RC_AGAIN) return cdc_reader_fail(job, rc);

@@ -453,3 +453,16 @@ def test_the_stream_equals_the_keyspace_after_kills(tmp_path, kills):
             assert bank.model == {key.decode(): int(c.call("GET", key)) for key in c.call("KEYS", "*")}
             if turn < kills:
                 bank.run_until_killed(node, c, rng)
+
+
+@pytest.mark.full
+def test_the_end_is_found_while_a_checkpoint_deletes_the_wal(tmp_path):
+    with start(tmp_path, 1, "--auto-aof-rewrite-percentage", 0) as node, connect(node) as c, connect(node) as seeker:
+        for _ in range(3):
+            for _ in range(200):
+                c.call("EVAL", "local v = string.rep('x', 1000) for i = 1, 1000 do redis.call('SET', KEYS[1], v) end", 1, "k")
+            seeker.send(encode(("CDC.READ", "*", "$")))
+            c.call("BGREWRITEAOF")
+            reply = seeker.read_raw()
+            assert reply.startswith(b"*1"), reply
+            until(lambda: info(c, "persistence")["aof_rewrite_in_progress"] == "0")
