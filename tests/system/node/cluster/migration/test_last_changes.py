@@ -99,3 +99,16 @@ def test_a_slot_stays_if_the_target_refuses_one_of_its_last_changes():
         client.pipeline([("SELECT", 9), ("SET", "b", "last")])
         target.call("CLIENT", "UNPAUSE")
         assert outcome(source) == b"failed" and client.call("GET", "b") == b"last"
+
+
+def test_an_import_waits_until_the_keys_of_the_last_one_are_purged():
+    """A locked key holds the purge up."""
+    with copied_but_for_last_changes() as (_, source, replica, target):
+        target.call("DEBUG", "LOCK-KEY", "{b}lock", 1)
+        source.call("CLUSTER", "CANCELSLOTMIGRATIONS")
+        replica.signal(signal.SIGCONT)
+        assert outcome(source) == outcome(target) == b"cancelled" and source.call("DEL", "b") == 1
+        soon(lambda: not source.error("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", SLOT, SLOT, "NODE", target.id))
+        let_pass(0.5, "the slot would move now")
+        target.call("DEBUG", "LOCK-KEY", "{b}lock", 0)
+        assert outcome(source) == outcome(target) == b"success" and target.call("GET", "b") is None

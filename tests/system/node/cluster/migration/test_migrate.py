@@ -9,7 +9,7 @@ from moonlib.pair import has_reply
 from moonlib.resp import ReplyError
 from moonlib.server import free_port, start_moon, start_oracle
 from moonlib.setups import IOS, crossing
-from moonlib.together import let_pass
+from moonlib.together import let_pass, until
 from system.node.data.persistence.test_import import fill
 
 MAKE = {"redis-server": start_oracle, "Moon": lambda: start_moon(shards=2)}
@@ -88,6 +88,17 @@ def test_only_confirmed_keys_go_when_the_target_breaks_off():
                 link.shutdown(socket.SHUT_WR)
                 assert c.read_raw().startswith(b"-IOERR")
             assert sorted(c.call("KEYS", "*")) == keys[confirmed:]
+
+
+def test_a_key_that_is_deleted_on_its_way_is_deleted_on_the_target_too():
+    with start_moon() as node, start_moon() as target, node.client() as c, node.client() as other, target.client() as there:
+        c.call("SET", "k", 1)
+        there.call("CLIENT", "PAUSE", 600000, "WRITE")
+        c.send(b"MIGRATE 127.0.0.1 %d k 0 60000\r\n" % target.port)
+        until(lambda: b"blocked_clients:1" in there.call("INFO", "clients"))
+        assert other.call("DEL", "k") == 1
+        there.call("CLIENT", "UNPAUSE")
+        assert c.read_raw() == b"+OK\r\n" and there.call("EXISTS", "k") == 0
 
 
 @pytest.mark.parametrize("shards, io", crossing((1, 2), IOS))

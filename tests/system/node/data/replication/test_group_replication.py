@@ -479,7 +479,8 @@ def test_a_killed_primary_returns_and_drops_what_only_it_had():
         assert replication(old)["flow_repaired_slots"] == 3 and copies(other) == before
 
 
-def test_a_killed_primary_returns_and_takes_back_a_flush_that_only_it_had():
+@pytest.mark.parametrize("lost", [[("FLUSHALL",)], [("SELECT", 3), ("SET", "e", 1)]], ids=["flush", "other database"])
+def test_a_killed_primary_returns_and_takes_back_what_only_it_did(lost):
     with proxied(2, appendonly="yes", args=["--cluster-replica-no-failover", "yes"]) as cluster:
         old = cluster.primary
         new, _ = (add_replica(cluster, old, cluster.proxy) for _ in range(2))
@@ -488,12 +489,55 @@ def test_a_killed_primary_returns_and_takes_back_a_flush_that_only_it_had():
         write(old, (("SET", key, "kept") for key in "abcd"))
         caught_up(old, *cluster.nodes[1:])
         with cluster.proxy.cut():
-            ask([old], "FLUSHALL")
+            write(old, lost)
             old.kill()
         soon(lambda: new.error("CLUSTER", "FAILOVER", "TAKEOVER") == "" or new.call("ROLE")[0] == b"master")
         old.start()
         in_sync(cluster.nodes)
-        assert reader(old).call("DBSIZE") == 4
+        assert reader(old).pipeline([("DBSIZE",), ("SELECT", 3), ("DBSIZE",)]) == [4, b"OK", 0]
+
+
+def test_a_promoted_replica_passes_on_the_slots_that_it_got_by_a_repair():
+    with proxied(2, appendonly="yes", args=[*STEADY, "--client-output-buffer-limit", "replica 1mb 0 0"]) as cluster:
+        primary = cluster.primary
+        heir, away = (add_replica(cluster, primary, cluster.proxy) for _ in range(2))
+        cluster.settle()
+        in_sync(cluster.nodes)
+        away.stop()
+        in_sync([primary, heir])
+        with cluster.proxy.cut():
+            write(primary, (("SET", "hot", str(i) * 50_000) for i in range(60)))
+            soon(lambda: replication(primary)["flow_backlog_bytes"] < 2 << 20)
+        caught_up(primary, heir)
+        assert copies(heir)[1] == 1
+        hand_over(heir)
+        away.start()
+        assert_equal(*in_sync(cluster.nodes))
+
+
+def test_a_replica_with_more_shards_acknowledges_for_the_slowest(library, tmp_path):
+    order = tmp_path / "order"
+    with start_cluster(1, shards=1, appendonly="yes", args=STEADY) as cluster:
+        primary = cluster.primaries[0]
+        cluster.add(primary, shards=2, prefix=["env", f"LD_PRELOAD={library}", f"MOON_FAULT={order}", "ASAN_OPTIONS=verify_asan_link_order=0"])
+        in_sync(cluster.nodes)
+        for fault, wait, none in ("hang", ("WAITAOF", 0, 1), [[0, 0], [1, 0]]), ("stall", ("WAIT", 1), [0]):
+            assert primary.call("WAITAOF", 0, 1, 0)[1] == 1
+            order.write_text(f"{fault} -01-\n")
+            primary.call("SET", key_on(1, 2), 1)
+            assert primary.call(*wait, 200) in none
+            order.unlink()
+
+
+def test_transactions_over_different_shards_are_not_mixed_up():
+    with proxied(3, args=STEADY) as cluster:
+        primary, replica = cluster.primary, add_replica(cluster, cluster.primary, cluster.proxy, shards=3)
+        in_sync(cluster.nodes)
+        before, pairs = copies(replica), list(itertools.combinations([key_on(shard, 3) for shard in range(3)], 2))
+        with cluster.proxy.stalled():
+            write(primary, (("EVAL", INCR_ALL, 0, *keys) for first in pairs for second in pairs for keys in (first, second)))
+        assert_equal(primary, replica)
+        assert copies(replica) == before
 
 
 def test_a_replica_that_stops_leaves_the_only_vote_to_its_primary():
