@@ -15,6 +15,8 @@
 #define LOAD_COPIES 4   /* A value that is loaded is also in a request and in the WAL. */
 #define MAPPED_COPIES 5 /* A node maps so many more, which it hardly touches. */
 #define MAPPED_SLACK_BYTES (24u << 20)
+/* What a process takes beside used_memory: stacks, and the allocator's own pages. */
+#define UNCOUNTED_BYTES (8u << 20)
 #define CHAIN_BYTES 176        /* What history takes for a key, beside its value. */
 #define OFFLOADED_KEY_BYTES 40 /* This stays in memory beside the name. */
 #define OFFLOADED_NAME_BYTES_MAX 4096u
@@ -362,6 +364,7 @@ static enum cli_exit check_process(const struct primary *p, const struct weight 
         added = fmin(added, p->maxmemory - p->counted);
         others = fmin(others, p->maxmemory - p->counted);
     }
+    others += UNCOUNTED_BYTES;
     if (p->counts_mappings) need += MAPPED_COPIES * w->sent.bytes + MAPPED_SLACK_BYTES;
     if (p->kept + added > p->data_max)
         return cli_fail(CLI_REFUSED, w->recorded > 0 ? NEXT_HISTORY : NEXT_MEMORY,
