@@ -333,7 +333,9 @@ static void hand_over(struct group *g)
     if (a->stage == ATTEMPT_BOUND) g->heartbeat.successor = a->with.node;
     /* Start no handover while a replica is being added or clients are held back, so that clients
      * are served between two attempts. */
-    if (g->tenure.join.stage != ATTEMPT_NONE || g->orders.service != GROUP_SERVE) return;
+    if (g->tenure.join.stage != ATTEMPT_NONE || g->orders.service != GROUP_SERVE ||
+        !group__obeyed(g))
+        return;
     for (uint32_t i = 0; i < g->tenure.peers_count && a->stage == ATTEMPT_NONE; i++) {
         const struct peer *p = &g->tenure.peers[i];
         bool wanted =

@@ -64,6 +64,8 @@ extern const struct one_address_hooks {
     bool (*watches)(const struct conn *c); /* Returns true if c watches keys, here or elsewhere. */
     /* Returns true if no reply that c awaits rests on what this node has done as a primary. */
     bool (*has_all_pends)(const struct conn *c);
+    /* Returns true for the command that carries one node's share of a question to all nodes. */
+    bool (*is_share)(const struct cmd_spec *spec);
     /* Returns true for a PUBLISH that need not wait, because the earlier requests only await their counts. */
     bool (*may_publish)(const struct conn *c, const struct request *rq);
     /* Returns true if this node's replicas cannot vouch for the client's writes. c is NULL in a script. */

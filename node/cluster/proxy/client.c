@@ -166,6 +166,11 @@ static void describe(const struct conn *c, struct conn_traits *t)
     t->blocks_elsewhere = proxy_blocks(c);
 }
 
+static bool is_share(const struct cmd_spec *spec)
+{
+    return spec->run_conn == scatter__answer || spec->run_conn == scatter__answer_alone;
+}
+
 /* A search has a local share. In strict order, no local request starts beside a forwarded one. */
 bool proxy_has_all_pends(const struct conn *c)
 {
@@ -203,6 +208,7 @@ const struct one_address_hooks one_address = {.searches_other_nodes = proxy_sear
                                               .shows_blocked = proxy_shows_blocked,
                                               .watches = proxy_watches,
                                               .has_all_pends = proxy_has_all_pends,
+                                              .is_share = is_share,
                                               .may_publish = proxy_may_publish,
                                               .wrote_elsewhere = proxy_wrote_elsewhere,
                                               .note_writes_anywhere = note_writes_anywhere,

@@ -9,6 +9,7 @@
 #include "node/cluster/member/silence.h"
 #include "node/cluster/proxy/proxy_priv.h"
 #include "node/core/cluster_hooks.h"
+#include "node/data/replication/group/flow.h"
 #include "node/data/replication/wait.h"
 #include "node/requests/pubsub/tracking.h"
 #include "shard/base/memory/account.h"
@@ -694,13 +695,14 @@ void job__submit(struct proxy_job *j)
 
 static void deliver_to_ask(struct proxy_job *j)
 {
+    flow_count_question(j->client->worker, -1);
     worker_answer(j->client->worker, j->owner);
 }
 
 void job__submit_ask(struct worker *w, struct everywhere *ask, void *job)
 {
     struct proxy_job *j = job;
-    (void)w;
+    flow_count_question(w, 1);
     j->flags |= JOB_ASKS;
     j->deliver = deliver_to_ask;
     j->owner = ask;

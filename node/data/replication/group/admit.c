@@ -3,6 +3,7 @@
  * (cluster/failover/orders.h). A replica accepts what the client has allowed with READONLY. */
 #include "node/cluster/member/cluster.h"
 #include "node/cluster/member/group.h"
+#include "node/core/cluster_hooks.h"
 #include "node/data/replication/group/client.h"
 #include "node/data/replication/group/primary.h"
 #include "node/data/replication/group/replica.h"
@@ -75,6 +76,25 @@ const char *flow__write_refusal(enum topo_mode level)
     return logs ? NULL : "NOREPLICAS sync-fsync needs appendonly yes on every in-sync member.";
 }
 
+void flow_count_question(const struct worker *w, int change)
+{
+    flow__worker(w->index)->questions += change;
+}
+
+/* A handover holds clients back and waits for this node's questions to all nodes. Each of those waits
+ * for its shares: the one on this node, and those on nodes that may be handing over too. So shares are
+ * read until the last such question has ended. */
+static bool passes_hold(const struct request *rq, const struct access *a)
+{
+    if (!flows.has_served || a->writes) return false;
+    for (uint32_t i = 0; i < node.shards; i++) {
+        const struct flow_worker *fw = flow__worker(i);
+        if (fw->questions > 0 && fw->obeyed != flows.orders.serial)
+            return one_address.is_share(rq->spec);
+    }
+    return false;
+}
+
 static enum admission admit_on_primary(struct conn *c, const struct request *rq,
                                        const struct access *a)
 {
@@ -82,7 +102,8 @@ static enum admission admit_on_primary(struct conn *c, const struct request *rq,
     const struct group_orders *o = &flows.orders;
     bool alone = flow_alone[c->worker->index];
     const char *error = o->service == GROUP_REFUSE ? NOT_SERVING : NULL;
-    if (error == NULL && !alone && (o->role != GROUP_PRIMARY || o->service == GROUP_HOLD)) {
+    bool is_held = o->role != GROUP_PRIMARY || (o->service == GROUP_HOLD && !passes_hold(rq, a));
+    if (error == NULL && !alone && is_held) {
         flow__hold_request(c);
         return ADMISSION_WAIT;
     }

@@ -219,7 +219,9 @@ static void take_orders(struct worker *w)
                      !topo_id_equal(o->primary.node, o->me.node));
     if (flow_on_role != NULL) flow_on_role(primary);
     flow__hold_keys(!primary || o->service != GROUP_SERVE || o->too_few);
-    flow__clients_paused(flows.leads && !led, !same_term(&before, o) || o->service == GROUP_REFUSE);
+    bool has_ended = !same_term(&before, o) || o->service == GROUP_REFUSE;
+    flows.has_served = o->service == GROUP_SERVE || (flows.has_served && !has_ended);
+    flow__clients_paused(flows.leads && !led, has_ended);
 }
 
 static void while_paused(struct worker *w)

@@ -53,6 +53,8 @@ bool flow_may_write(const struct worker *w);
 /* Declares that the next output of `c` may reveal any write so far. On a primary it then waits
  * until those writes are committed. */
 void flow_commit_wait_output(struct conn *c);
+/* Counts a question of w to all nodes, such as a search, when it begins (1) and ends (-1). */
+void flow_count_question(const struct worker *w, int change);
 /* The commit wait of a connection with CONN_COMMITS. Returns how many of the first `ready` bytes
  * of c->out may be sent now. The connection is flushed again when more may be sent. */
 size_t flow_commit_wait(struct conn *c, size_t ready);

@@ -32,9 +32,10 @@ struct flow_node {
     /* For each flow (one primary shard's stream), a bit mask of the local shards that hold its
      * slots. */
     uint64_t readers[SHARDS_MAX];
-    bool leads;    /* This node produces the stream, as its primary. */
-    bool loading;  /* The data is not a consistent copy, as during a repair or full sync. */
-    bool unplaced; /* Some changes have no known position in the stream (offset FLOW_UNKNOWN). */
+    bool leads;      /* This node produces the stream, as its primary. */
+    bool has_served; /* It has served clients in this term. */
+    bool loading;    /* The data is not a consistent copy, as during a repair or full sync. */
+    bool unplaced;   /* Some changes have no known position in the stream (offset FLOW_UNKNOWN). */
     /* The WAL has changes that the recorded lineage does not cover, because they follow the last
      * position marker or reached only some shards. */
     bool unmarked;
@@ -71,6 +72,7 @@ struct flow_worker {
     uint64_t stop_ms; /* During shutdown, the deadline of the wait for replicas. */
     /* Serial number of the control thread's latest instructions that this worker has adopted. */
     _Atomic uint64_t obeyed;
+    _Atomic int questions; /* See flow_count_question(). */
     /* The applied offset of each flow (one primary shard's stream) that this shard reads. On a
      * primary, a shard has only its own flow. */
     uint64_t applied[SHARDS_MAX];

@@ -15,7 +15,7 @@ from moonlib.group_replication import STEADY
 from moonlib.groups import hand_over, in_sync
 from moonlib.resp import Disconnected, encode, value_of
 from moonlib.server import free_port, start_moon
-from moonlib.together import let_pass, until_at_rest
+from moonlib.together import let_pass, together, until_at_rest
 from moonlib.workspaces import Workspace
 
 PROXY = ["--cluster-mode", "proxy", *STEADY]
@@ -529,6 +529,23 @@ def test_a_planned_failover_spares_the_requests_that_run_on_other_nodes():
             node.call("DEBUG", "HOLD-COMMITS", "NONE")
         second.call("RPUSH", f"{FAR}q", "job")
         assert [client.read_raw() for client in (piped, direct, forwarded)] == [b"$3\r\njob\r\n", b":1\r\n", b":1\r\n"]
+
+
+@pytest.mark.parametrize("command", [["FT.SEARCH", "i", "x", "TIMEOUT", 0], ["TS.QUERYINDEX", "a=b"], ["TEMPORAL.SNAPSHOT_AT"]], ids=lambda words: words[0])
+def test_planned_failovers_do_not_hold_the_shares_of_the_questions_that_they_wait_for(command):
+    """Such a failover would hold all clients until its attempt has failed, which takes as long as a lease."""
+    with start_cluster(primaries=2, args=PROXY) as cluster:
+        groups = [in_sync([primary, cluster.add(primary)]) for primary in list(cluster.nodes)]
+        cluster.settle()
+        for words in ("FT.CREATE", "i", "SCHEMA", "t", "TEXT"), ("HSET", NEAR, "t", "x"), ("HSET", FAR, "t", "x"):
+            cluster.nodes[0].call(*words)
+        clients = [primary.client() for primary, _ in groups for _ in range(4)]
+        for client in clients:
+            client.send(encode(command) * 100)
+        began = time.monotonic()
+        together(*(lambda replica=replica: hand_over(replica) for _, replica in groups))
+        assert not [reply for client in clients for _ in range(100) if (reply := client.read_raw()).startswith(b"-")]
+        assert time.monotonic() - began < 50
 
 
 def test_a_node_that_stops_answers_no_errors():
