@@ -637,7 +637,8 @@ def test_a_bucket_that_knows_no_conditions_takes_the_archive(tmp_path):
         with run_backups(tmp_path, bucket, node, "--every", "1d") as run:
             soon(lambda: backups(bucket))
             archive(bucket, node, b"archived")
-            assert run.stop() == 0 and "moonctl:" not in run.said()
+            assert "moonctl:" not in run.said()  # A stop in the midst of its work may say "interrupted".
+            assert run.stop() == 0
 
 
 @pytest.mark.full
