@@ -389,18 +389,32 @@ uint64_t db_slot_count(const struct keyspace *ks, uint8_t db, uint16_t slot)
     return ks->db[db].blocks != NULL ? db__table(&ks->db[db], slot)->count : 0;
 }
 
-void db_slot_stats(const struct keyspace *ks, uint16_t slot, struct db_slot_stats *out)
+void db_list_used(const struct keyspace *ks, struct db_list *out)
+{
+    out->count = 0;
+    for (uint32_t i = 0; i < ks->databases; i++)
+        if (ks->db[i].blocks != NULL) out->db[out->count++] = (uint8_t)i;
+}
+
+void db_slot_stats_in(const struct keyspace *ks, const struct db_list *used, uint16_t slot,
+                      struct db_slot_stats *out)
 {
     assert(slot < SLOT_COUNT);
     *out = (struct db_slot_stats){0};
     int64_t bytes = 0;
-    for (uint32_t i = 0; i < ks->databases; i++) {
-        const struct database *db = &ks->db[i];
-        if (db->blocks == NULL) continue;
+    for (uint32_t i = 0; i < used->count; i++) {
+        const struct database *db = &ks->db[used->db[i]];
         out->keys += db__table(db, slot)->count;
         bytes += *db__bytes(db, slot);
     }
     out->bytes = bytes > 0 ? (uint64_t)bytes : 0;
+}
+
+void db_slot_stats(const struct keyspace *ks, uint16_t slot, struct db_slot_stats *out)
+{
+    struct db_list used;
+    db_list_used(ks, &used);
+    db_slot_stats_in(ks, &used, slot, out);
 }
 
 /* Open entries do not count the bytes that are added to `attributed`. */

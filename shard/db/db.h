@@ -136,6 +136,14 @@ struct db_slot_stats {
 };
 /* The statistics cover all databases. */
 void db_slot_stats(const struct keyspace *ks, uint16_t slot, struct db_slot_stats *out);
+/* For many slots, list the few databases in use first. The list is valid until the next change. */
+struct db_list {
+    uint32_t count;
+    uint8_t db[DATABASES_MAX];
+};
+void db_list_used(const struct keyspace *ks, struct db_list *out);
+void db_slot_stats_in(const struct keyspace *ks, const struct db_list *used, uint16_t slot,
+                      struct db_slot_stats *out);
 uint64_t db_data_bytes(const struct keyspace *ks); /* Returns the total of all slots. */
 /* Reports data memory that was allocated (negative: freed) but belongs to no key's value, such as a
  * copy for a snapshot. Open entries then do not count it. */

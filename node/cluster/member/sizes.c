@@ -18,9 +18,11 @@ uint64_t sizes_ask(void)
 struct db_slot_stats sizes_update(struct worker *w)
 {
     struct db_slot_stats total = {0}, stats;
+    struct db_list used;
+    db_list_used(w->shard.ks, &used);
     for (uint32_t slot = 0; slot < SLOT_COUNT; slot++) {
         if (slot_shard((uint16_t)slot, node.shards) != w->index) continue;
-        db_slot_stats(w->shard.ks, (uint16_t)slot, &stats);
+        db_slot_stats_in(w->shard.ks, &used, (uint16_t)slot, &stats);
         atomic_store_explicit(&sizes[slot], stats.bytes, memory_order_relaxed);
         atomic_store_explicit(&keys[slot], stats.keys, memory_order_relaxed);
         total.keys += stats.keys;

@@ -25,7 +25,8 @@
 static atomic_bool is_on;
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 static struct measure {
-    _Alignas(64) uint64_t due_bytes; /* Only the shard's worker uses this field. */
+    _Alignas(64) uint64_t due_bytes; /* Only the shard's worker uses this field and the next. */
+    int64_t due_grown; /* Below this db_grown_bytes(), which is cheaper to read, nothing is due. */
     struct db_slot_stats average;
     struct crowd crowd;
     bool is_done;
@@ -141,8 +142,14 @@ void crowding__measure(struct worker *w, int64_t now_ms)
 
 void crowding__follow_growth(struct worker *w)
 {
-    if (is_on && db_data_bytes(w->shard.ks) >= measures[w->index].due_bytes)
+    struct measure *m = &measures[w->index];
+    if (!is_on || db_grown_bytes(w->shard.ks) < m->due_grown) return;
+    uint64_t bytes = db_data_bytes(w->shard.ks);
+    if (bytes >= m->due_bytes)
         crowding__measure(w, 0);
+    else
+        m->due_grown =
+            db_grown_bytes(w->shard.ks) + (int64_t)min_u64(m->due_bytes - bytes, BYTES_MAX);
 }
 
 bool crowding_watch(bool on)
