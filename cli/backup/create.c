@@ -20,6 +20,7 @@
 /* How long replicas get to catch up before the pause, and in it. */
 #define CATCH_UP_MS "200"
 #define REPLICA_WAIT_MS "20"
+#define COMMIT_S 2.0 /* how long the groups get to commit the backup's last writes */
 #define TRIES 5u
 
 struct creating {
@@ -34,9 +35,8 @@ struct creating {
     uint64_t total_bytes, shared_bytes;
     uint32_t lost_slots;
     bool has_stand_in;
-    bool
-        takes_any_primary; /* A primary without its lease makes the backup partial, instead of a retry. */
-    bool lacks_lease;
+    bool takes_any_primary; /* A primary in doubt makes the backup partial, instead of a retry. */
+    bool is_in_doubt;       /* A primary lacks its lease, or could not commit its last writes. */
     /* The address of a member whose WAL an earlier attempt could not read, or an empty text. */
     char *damaged;
     bool turns; /* This attempt has met the first damage, and the next one can avoid it. */
@@ -269,6 +269,20 @@ static void describe_moment(struct creating *c)
     mark_members(c);
 }
 
+/* A primary without its lease may have been replaced, or may have started on an old disk. One that
+ * has it may still be cut off, and its successor would lack the writes that are not committed. */
+static bool primaries_serve(const struct creating *c, const struct stand_in *stand_ins)
+{
+    double until_s = cli_now_s() + COMMIT_S;
+    for (size_t i = 0; i < c->sources.count; i++) {
+        const struct source *s = &c->sources.all[i];
+        if (!s->stands_in && s->led_us != INT64_MAX) return false;
+        if (s->office == 0 || stand_ins[i].has_all || c->options->only.member != NULL) continue;
+        if (!source_await_commit(s, until_s)) return false;
+    }
+    return true;
+}
+
 static bool mark_moment(struct creating *c)
 {
     size_t count = c->sources.count;
@@ -291,11 +305,9 @@ static bool mark_moment(struct creating *c)
     ask_all(c);
     if ((count > 1 || any) && sources_failed(&c->sources) == NULL)
         fits = mark_in_pause(c, stand_ins, &theirs);
-    /* A primary without its lease may have been replaced, or may have started on an old disk. */
-    for (const struct source *s = c->sources.all; s < c->sources.all + count; s++)
-        c->lacks_lease |= !s->stands_in && s->led_us != INT64_MAX;
-    fits &= !c->lacks_lease || c->takes_any_primary;
-    c->manifest.is_partial |= c->lacks_lease;
+    c->is_in_doubt = !primaries_serve(c, stand_ins);
+    fits &= !c->is_in_doubt || c->takes_any_primary;
+    c->manifest.is_partial |= c->is_in_doubt;
     if (sources_failed(&c->sources) == NULL) take_replicas(c, stand_ins, &theirs);
     if (sources_failed(&c->sources) == NULL) describe_moment(c);
     manifest_free(&theirs);
@@ -674,7 +686,7 @@ enum cli_exit backup_create(struct repository *r, struct peer *node, const struc
         buf_free(&c.frames);
         buf_free(&c.file);
         file_check_free(&c.check);
-        if (!again && code == CLI_OK && (c.lost_slots > 0 || c.has_stand_in || c.lacks_lease))
+        if (!again && code == CLI_OK && (c.lost_slots > 0 || c.has_stand_in || c.is_in_doubt))
             return cli_fail(
                 CLI_UNHEALTHY,
                 "It is restored only if it is named. Make another when `moonctl health` passes.",
@@ -682,7 +694,7 @@ enum cli_exit backup_create(struct repository *r, struct peer *node, const struc
                 c.lost_slots > 0 ? store_path("it lacks %u slots", c.lost_slots).text
                 : c.has_stand_in
                     ? "a replica stood in for its primary"
-                    : "a primary does not serve, and may lack its group's last writes");
+                    : "a primary does not serve, and may differ from its group in the last writes");
         if (!again) return code;
     }
     return cli_fail(CLI_REFUSED, "Try again when `moonctl health` passes.",

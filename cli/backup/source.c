@@ -198,6 +198,10 @@ void source_take_answer(const struct sources *list, struct source *s, struct gro
     s->logs = ends->count <= SHARDS_MAX ? ends->count : 0;
     for (uint32_t l = 0; l < s->logs; l++)
         s->ends[l] = (uint64_t)ends->items[l].integer;
+    const struct resp_value *written = fields_get(state, "written"); /* 0.3.0 has none. */
+    for (uint32_t l = 0; l < s->logs; l++)
+        s->written[l] = l < written->count ? written->items[l].integer : 0;
+    s->office = fields_get(state, "office")->integer;
     s->copied_us = fields_get(state, "copied")->integer;
     s->paused = fields_get(state, "paused")->integer != 0;
     s->undecided = fields_get(state, "undecided")->integer != 0;
@@ -234,6 +238,24 @@ void source_ask(const struct sources *list, struct source *s, int64_t since_us,
 {
     source_queue_question(list, s, since_us);
     source_take_answer(list, s, part);
+}
+
+static bool has_committed(const struct source *s, const struct resp_value *committed)
+{
+    for (uint32_t l = 0; l < s->logs; l++)
+        if (s->written[l] > (l < committed->count ? committed->items[l].integer : 0)) return false;
+    return true;
+}
+
+bool source_await_commit(const struct source *s, double until_s)
+{
+    for (;; cli_sleep(0.01)) {
+        const struct resp_value *state = PEER_TRY(s->member->peer, "BACKUP.STATE", SINCE_NOW);
+        if (state->type != RESP_MAP || fields_get(state, "office")->integer != s->office)
+            return false;
+        if (has_committed(s, fields_get(state, "committed"))) return true;
+        if (cli_now_s() > until_s || cli_interrupted) return false;
+    }
 }
 
 bool source_ranges(struct source *s, const struct group_copy *part, struct buf *ranges_out)

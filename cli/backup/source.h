@@ -21,6 +21,8 @@ struct source {
     int64_t asked_us;
     uint64_t ends[SHARDS_MAX];
     uint32_t logs;
+    /* The node's tenure as primary, and how far it had written its replication streams. */
+    int64_t office, written[SHARDS_MAX];
     /* The WAL timestamps of the node's last full sync, of its last frame before it started, and of
      * the end of its lease as primary. */
     int64_t copied_us, woke_us, led_us;
@@ -80,6 +82,9 @@ void source_ask(const struct sources *list, struct source *s, int64_t since_us,
 /* The two halves of source_ask(), for asking many members at once. */
 void source_queue_question(const struct sources *list, struct source *s, int64_t since_us);
 void source_take_answer(const struct sources *list, struct source *s, struct group_copy *part);
+/* Returns true once the group has committed all that the node had written at the last source_ask().
+ * Gives up at that time, or when the node is no longer the primary. */
+bool source_await_commit(const struct source *s, double until_s);
 /* Reads frames of a range from seen->end on and checks them, until `out` has bytes_max. Returns whether there may be more. */
 bool source_read(struct sources *list, struct source *s, const struct log_range *range,
                  int64_t until_us, struct log_frames *seen, size_t bytes_max, struct buf *out);

@@ -96,6 +96,14 @@ static void reply_times(struct reply *r, const struct question *q, int64_t until
     reply_text(r, "clock", &lines);
 }
 
+static void reply_progress(struct reply *r, const char *name, bool committed)
+{
+    reply_bulk_text(r, name);
+    reply_array(r, node.shards);
+    for (uint32_t i = 0; i < node.shards; i++)
+        reply_i64(r, (int64_t)flow_progress(i, committed));
+}
+
 static void reply_state(struct reply *r, struct journal_set *set, const struct question *q,
                         const struct bytes *parts, uint32_t count)
 {
@@ -107,7 +115,7 @@ static void reply_state(struct reply *r, struct journal_set *set, const struct q
     journal_outline(set, &manifest, &history);
     for (size_t i = 0; w->map != NULL && i < sizeof w->map->cluster_id.bytes; i++)
         buf_addf(&origin, "%02x", w->map->cluster_id.bytes[i]);
-    reply_map(r, 22);
+    reply_map(r, 25);
     reply_bulk_text(r, "ends");
     reply_array(r, count);
     for (uint32_t i = 0; i < count; i++) {
@@ -117,6 +125,9 @@ static void reply_state(struct reply *r, struct journal_set *set, const struct q
         if (state.is_ahead && state.newest_us > until_us) until_us = state.newest_us;
         if (state.newest_us > newest_us) newest_us = state.newest_us;
     }
+    reply_pair_i64(r, "office", (int64_t)flow_office());
+    reply_progress(r, "written", false);
+    reply_progress(r, "committed", true);
     reply_times(r, q, until_us);
     reply_pair_i64(r, "woke", state.woke_us);
     reply_pair_i64(r, "keys", keys);

@@ -122,6 +122,15 @@ void flow_commit_wait_output(struct conn *c)
     if (flows.leads) flow__commit_wait_reply(c, JOURNAL_SLOT_ALL);
 }
 
+uint64_t flow_progress(uint32_t shard, bool committed)
+{
+    const struct flow_source *s = &flow_primary.sources[shard];
+    if (!flows.leads) return 0;
+    if (!committed || flows.orders.mode == TOPO_ASYNC)
+        return stat_get(&flow__worker(shard)->applied[shard]);
+    return flows.orders.mode == TOPO_SYNC ? s->committed : s->committed_durable;
+}
+
 static void read_needs(struct flow_client *fc)
 {
     assert_slow(fc->wait_level >= flows.orders.mode);

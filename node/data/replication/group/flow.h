@@ -93,6 +93,9 @@ void flow_ends(uint64_t *out);
 /* Returns true if every replica that could be promoted has applied the shards' replication streams
  * up to `ends`. Call it on worker 0. */
 bool flow_is_committed(const uint64_t *ends);
+/* Returns how far a shard's replication stream is written, or how far it is committed as the group's
+ * mode demands. Both are 0 unless this node is a primary with replicas. Any worker may call it. */
+uint64_t flow_progress(uint32_t shard, bool committed);
 /* Returns true if this WAL record is a position marker that a replica logged during a repair or
  * full sync. */
 bool flow_marks_copying(const struct journal_record *u);

@@ -9,6 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from moonlib.apart import apart_cluster, moonctl
 from moonlib.clocks import DAY, HOUR, fixture_new_clock  # noqa: F401 (a fixture)
 from moonlib.cluster import Cluster, soon, start_cluster
 from moonlib.contents import contents
@@ -16,7 +17,7 @@ from moonlib.copies import LIBRARY, OPTIONS, Anywhere, Running, call, ctl, done,
 from moonlib.groups import groups_of, hand_over, in_sync, serving, set_mode
 from moonlib.psync import info
 from moonlib.released import LEVEL_3, released_binary
-from moonlib.resp import ReplyError
+from moonlib.resp import ReplyError, encode
 from moonlib.server import ROOT, start_moon
 from moonlib.together import let_pass
 from system.cli.backup.test_restore import age, await_archive, create, define, definitions_of, fill, listed, restore
@@ -384,6 +385,26 @@ def test_a_primary_that_does_not_serve_gives_only_a_partial_backup(tmp_path):
         soon(lambda: not primary.error("BACKUP.STATE", 0))
         code, _, err = ctl("backup", "create", tmp_path / "b", "-p", cluster.primaries[1].port)
         assert code == 10 and "a primary does not serve" in err, err
+
+
+@pytest.mark.parametrize("is_replaced", [True, False])
+def test_a_backup_holds_no_write_that_its_group_may_drop(is_replaced, tmp_path):
+    """The primary still has its lease, and a write that has not reached its replica. Either it is replaced, or the replica is given up."""
+    with apart_cluster(1, 1, spares=1, args=["--appendonly", "yes"]) as cluster, start_moon() as target:
+        (primary, replica), spare = cluster.groups[0], cluster.spares[0]
+        set_mode([primary, replica], "sync")
+        soon(lambda: not primary.error("SET", "k", "acknowledged"))
+        lost, others = (primary, replica) if is_replaced else (replica, primary)
+        with primary.client() as writer:
+            cluster.cut(lost, others, spare)
+            writer.send(encode(["SET", "k", "in flight"]))
+            made = moonctl(primary, "backup", "create", str(tmp_path / "b"), "--from-primaries")
+        kept = soon(lambda: not others.error("GET", "k") and others.call("GET", "k"))
+        assert kept == (b"acknowledged" if is_replaced else b"in flight")
+        if is_replaced and made.returncode == 10:
+            assert "it is partial" in made.stderr
+        else:
+            assert made.returncode == 0 and value_at(tmp_path / "b", target) == kept, made.stderr
 
 
 def test_replace_replaces_definitions(tmp_path):
