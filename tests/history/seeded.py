@@ -150,7 +150,7 @@ class Storm:
 
     def reshape(self, victims, _):
         primaries, replicas = random.choice([("3", "1"), ("2", "2")])
-        return moonctl(victims[0], "cluster", "set", "--primaries", primaries, "--replicas", replicas, "--mode", self.plan.mode).stderr
+        return moonctl(victims[0], "cluster", "set", "--primaries", primaries, "--replicas", replicas, "--mode", self.plan.mode, "--yes").stderr
 
     def checkpoint(self, victims, _):
         return ask(victims[0], ["CLIENT", "CAPA", "node"], ["BGREWRITEAOF"])
