@@ -178,7 +178,7 @@ static enum rc open_as_member(struct ctl *c, const struct member *m, char *why, 
 {
     ctl__set_copy(c, m->topology);
     c->is_member = true;
-    c->saved = c->stored = topology_version(c->t);
+    c->saved = c->stored = m->needs_rewrite ? 0 : topology_version(c->t);
     const struct topo_node *node = topology_node_find(c->t, m->node);
     if (node == NULL) {
         (void)snprintf(why, why_bytes, "%s: its topology lacks this node", c->file.path);

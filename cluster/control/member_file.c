@@ -9,8 +9,9 @@
 #include "raftlog/raftlog.h"
 #include "shard/base/crc.h"
 #include "shard/base/file_mode.h"
+#include "shard/rt/cipher.h"
 
-#define FORMAT 1u
+enum { FORMAT_PLAIN = 1, FORMAT_SEALED = 2 };
 static const char magic[8] = {'M', 'O', 'O', 'N', 'M', 'E', 'M', 'B'};
 
 /* The header of the member file. A topology snapshot with its own checksum follows it. */
@@ -31,7 +32,26 @@ void member_file_init(struct member_file *f, struct io *io, const char *dir)
     (void)snprintf(f->temporary, sizeof f->temporary, "%s/member.new", dir);
 }
 
+/* A node may go back to 0.3.0 until its cluster's upgrade is finished, and that reads only plain files. */
+static bool seals(const struct topology *t)
+{
+    return t != NULL && cipher_writes() && topology_level(t) >= LEVEL_0_4;
+}
+
 /* ---- Reading the member file. */
+
+static enum rc parse_sealed(struct bytes sealed, struct member *out, struct buf *why)
+{
+    struct buf plain = {.tag = MEM_CLUSTER};
+    enum rc rc = cipher_unseal(&plain, sealed);
+    if (rc == RC_OK)
+        rc = topology_restore(buf_bytes(&plain), &out->topology, why);
+    else
+        buf_addf(why, rc == RC_NOTFOUND ? "of another key: add it to encryption-key-file"
+                                        : "it cannot be decrypted");
+    buf_free(&plain);
+    return rc == RC_NOTFOUND ? RC_INVALID : rc;
+}
 
 static enum rc parse(struct bytes file, struct member *out, struct buf *why)
 {
@@ -42,14 +62,19 @@ static enum rc parse(struct bytes file, struct member *out, struct buf *why)
         buf_addf(why, "its header is damaged");
         return RC_CORRUPT;
     }
-    if (h.format != FORMAT) {
+    if (h.format != FORMAT_PLAIN && h.format != FORMAT_SEALED) {
         buf_addf(why, "written by a newer version");
         return RC_UNSUPPORTED;
     }
     *out = (struct member){.raft_id = h.raft_id, .cluster = h.cluster, .node = h.node};
     if (h.raft_id == 0) return RC_OK;
-    return topology_restore(bytes_view(file.data + sizeof h, file.len - sizeof h), &out->topology,
-                            why);
+    struct bytes body = bytes_view(file.data + sizeof h, file.len - sizeof h);
+    bool is_sealed = h.format == FORMAT_SEALED;
+    enum rc rc =
+        is_sealed ? parse_sealed(body, out, why) : topology_restore(body, &out->topology, why);
+    out->needs_rewrite = rc == RC_OK && (is_sealed != seals(out->topology) ||
+                                         (is_sealed && !cipher_has_first_key(body.data)));
+    return rc;
 }
 
 enum rc member_file_read(const struct member_file *f, struct member *out, char *why_out,
@@ -123,15 +148,26 @@ static void replace(struct member_file *f)
     f->io->ops->open(f->io, &f->op, f->temporary, O_WRONLY | O_CREAT | O_TRUNC, FILE_MODE);
 }
 
+static bool add_topology(struct buf *out, const struct topology *t)
+{
+    if (!seals(t)) return t == NULL || topology_snapshot(t, out) == RC_OK;
+    struct buf plain = {.tag = MEM_CLUSTER};
+    bool ok = topology_snapshot(t, &plain) == RC_OK && cipher_seal(out, buf_bytes(&plain));
+    buf_free(&plain);
+    return ok;
+}
+
 void member_file_save(struct member_file *f, const struct member *m)
 {
-    struct header h = {
-        .format = FORMAT, .raft_id = m->raft_id, .cluster = m->cluster, .node = m->node};
+    struct header h = {.format = seals(m->topology) ? FORMAT_SEALED : FORMAT_PLAIN,
+                       .raft_id = m->raft_id,
+                       .cluster = m->cluster,
+                       .node = m->node};
     memcpy(h.magic, magic, sizeof magic);
     h.crc = crc32c(0, &h, offsetof(struct header, crc));
     buf_init(&f->bytes, MEM_CLUSTER);
     buf_add(&f->bytes, &h, sizeof h);
-    if (m->topology != NULL && topology_snapshot(m->topology, &f->bytes) != RC_OK) {
+    if (!add_topology(&f->bytes, m->topology)) {
         finish(f, -ENOMEM);
         return;
     }

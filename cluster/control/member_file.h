@@ -19,6 +19,7 @@ struct member {
     struct topo_cluster_id cluster;
     struct topo_id node;
     struct topology *topology; /* NULL if raft_id is 0. */
+    bool needs_rewrite; /* The file that was read is not encrypted as the settings now ask. */
 };
 
 struct member_file {

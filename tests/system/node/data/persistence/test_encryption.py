@@ -1,10 +1,13 @@
 """Tests encryption at rest. Nothing that clients wrote may be readable on the disk, and all of it must load with the key."""
 import os
+import pathlib
 import secrets
+import shutil
 import subprocess
 
 import pytest
 
+from moonlib.cluster import soon, start_cluster
 from moonlib.resp import encode
 from moonlib.server import ROOT, StartFailed, start_moon, start_oracle
 from moonlib.setups import crossing, usually
@@ -122,6 +125,37 @@ def test_keys_change(tmp_path, keys):
         f.write(old)
     with start_moon(**options) as node, node.client() as c:
         check(c, "a")
+
+
+def test_a_cluster_hides_its_definitions_while_keys_change(keys):
+    old, new = open(keys, encoding="ascii").read(), secrets.token_hex(32) + "\n"
+    with start_cluster(2, 0, args=args(keys)) as cluster:
+        node = cluster.nodes[1]
+        member = pathlib.Path(node.folder, "raft", "member")
+        size = member.stat().st_size
+        node.call("FUNCTION", "LOAD", f"#!lua name=library\nredis.register_function('tell', function() return '{SECRET}' end) -- {secrets.token_hex(1000)}")
+        node.call("ACL", "SETUSER", SECRET)
+        soon(lambda: member.stat().st_size > size + 2000)
+        for each in cluster.nodes:
+            each.stop()
+        before = member.read_bytes()
+        pathlib.Path(keys).write_text(new + old, encoding="ascii")
+        node.start()
+        soon(lambda: member.read_bytes() != before)  # Without a quorum, only the new key is a reason for that.
+        node.stop()
+        cluster.nodes[0].start()
+        pathlib.Path(keys).write_text(new, encoding="ascii")
+        node.start()
+        assert soon(lambda: not node.error("FCALL", "tell", 0) and node.call("FCALL", "tell", 0)) == SECRET.encode()
+        assert [files_with(each.folder, SECRET) for each in cluster.nodes] == [[], []]
+
+
+def test_the_first_encrypted_member_file_is_read(tmp_path):
+    fixture = os.path.join(ROOT, "tests", "fixtures", "member-v2")
+    shutil.copytree(fixture, tmp_path / "raft")
+    for given, said in ((args(f"{fixture}/keys"), "one of the 2 nodes of a cluster"), ([], "add it to encryption-key-file")):
+        with pytest.raises(StartFailed, match=said):
+            start_moon(folder=str(tmp_path), args=given)
 
 
 def test_the_first_encrypted_files_are_read(tmp_path):
