@@ -462,7 +462,8 @@ static void find_reach(struct group_copy *part, const struct log_range *first)
 {
     int64_t us = 0;
     EACH_IN (const struct segment, s, &part->segments) {
-        bool begins = s->generation == first->generation && s->from == 0;
+        /* The frames of a shard that has had no write carry no time. */
+        bool begins = s->generation == first->generation && s->from == 0 && s->frames.first_us != 0;
         if (begins && (us == 0 || (s->frames.first_us > us) == first->is_checkpoint))
             us = s->frames.first_us;
     }

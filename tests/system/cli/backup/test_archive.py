@@ -407,6 +407,17 @@ def test_a_backup_holds_no_write_that_its_group_may_drop(is_replaced, tmp_path):
             assert made.returncode == 0 and value_at(tmp_path / "b", target) == kept, made.stderr
 
 
+def test_a_shard_without_writes_does_not_shorten_a_backup(tmp_path):
+    options = {"shards": 2, "folder": str(tmp_path), **OPTIONS}
+    with start_moon(**options) as node:
+        call(node, "SET", "k", "first")
+    with start_moon(**options) as node:
+        moment = now()
+        call(node, "SET", "k", "second")
+        create(tmp_path / "b", node)
+        assert value_at(tmp_path / "b", node, "--at", moment) == b"first"
+
+
 def test_replace_replaces_definitions(tmp_path):
     with start_moon(**OPTIONS) as node, node.client() as c:
         workspace, then = define(c)
