@@ -146,6 +146,9 @@ def restarts(lab, values):
     certificate, key = lab.certificates.make("pods", f"DNS:*.{NAME}-headless.shop.svc.cluster.local")
     run("kubectl", "create", "secret", "generic", "certs", f"--from-file=tls.crt={certificate}", f"--from-file=tls.key={key}",
         f"--from-file=ca.crt={lab.certificates.ca}")
+    run("kubectl", "create", "secret", "generic", "users", "--from-literal=users.acl=user app on >second ~* +@read")
+    run("kubectl", "create", "secret", "generic", "keys", f"--from-literal=keys={os.urandom(32).hex()}")
+    run("kubectl", "create", "serviceaccount", "moon")
     lab.install({**values, "metrics": {}})  # The lab has no Prometheus operator.
     lab.moonctl("shell", input="".join(f"SET k{i} {i}\n" for i in range(20)))
     if values.get("tls"):
