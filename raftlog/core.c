@@ -8,7 +8,6 @@
 #include "shard/base/log.h"
 #include "shard/base/memory/budget.h"
 #include "shard/base/minmax.h"
-#include "shard/rt/cipher.h"
 
 #define HEARTBEAT_MS 100u
 #define ELECTION_MS 600u
@@ -515,7 +514,7 @@ static void set_defaults(struct rl_opts *o)
 
 static struct store_ids ids_of(const struct rl_opts *o)
 {
-    struct store_ids ids = {.raft_id = o->id, .seals = cipher_writes()};
+    struct store_ids ids = {.raft_id = o->id};
     memcpy(ids.cluster, o->cluster_id, sizeof ids.cluster);
     memcpy(ids.node, o->node_id, sizeof ids.node);
     return ids;

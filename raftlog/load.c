@@ -533,10 +533,8 @@ enum rc store_open(struct store *s, struct io *io, const char *dir, const struct
 {
     enum rc rc = open_once(s, io, dir, ids, segment_bytes, load);
     if (rc != RC_OK) return rc;
-    /* A former cluster member's log must stay encrypted when a standalone node opens it. */
-    const bool seals = s->ids.seals |= cipher_writes() && (load->forms & ~FORM_PLAIN) != 0;
     struct store_ids now = s->ids;
-    if ((load->forms & ~(seals ? FORM_SEALED : FORM_PLAIN)) == 0) return RC_OK;
+    if ((load->forms & ~(cipher_writes() ? FORM_SEALED : FORM_PLAIN)) == 0) return RC_OK;
     if (!store__rewrite_files(s)) return RC_IO;
     store_abandon(s);
     store_load_free(load);

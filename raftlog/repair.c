@@ -4,7 +4,6 @@
 #include <stdio.h>
 
 #include "raftlog/store_priv.h"
-#include "shard/rt/cipher.h"
 
 struct names {
     struct io *io;
@@ -79,7 +78,6 @@ static COLD enum rc write_rest(const struct store *old, const struct store_load 
     struct store_op vote = {.kind = OP_META, .term = old->meta.term, .vote = old->meta.vote};
     struct store_op install = {.kind = OP_SNAPSHOT, .snapshot = load->snapshot, .install = true};
     struct store_op append = {.kind = OP_APPEND, .index = base + 1};
-    ids.seals = cipher_writes() && (load->forms & ~FORM_PLAIN) != 0;
     enum rc rc = store_open(&s, old->io, old->dir, &ids, RAFT_SEGMENT_BYTES, &none);
     store_load_free(&none);
     if (rc == RC_OK) store_submit(&s, &vote);

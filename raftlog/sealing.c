@@ -1,5 +1,5 @@
-/* raftlog/sealing.c: encryption at rest, because entries hold the cluster's secret and password
- * hashes. An entry can stay for years, so startup rewrites every file that is not encrypted the way
+/* raftlog/sealing.c: encryption at rest, because entries hold the cluster's secret, password
+ * hashes and the credentials of jobs. An entry can stay for years, so startup rewrites every file that is not encrypted the way
  * new files are. Nothing is then left in plain text or under an old key. These functions block. */
 #include "raftlog/store_priv.h"
 
@@ -10,14 +10,14 @@
 #include "shard/base/file_mode.h"
 #include "shard/rt/cipher.h"
 
-size_t rl_sealed_bytes(const struct store_ids *ids, size_t plain_bytes)
+size_t rl_sealed_bytes(size_t plain_bytes)
 {
-    return plain_bytes + (ids->seals && plain_bytes > 0 ? CIPHER_BYTES : 0);
+    return plain_bytes + (cipher_writes() && plain_bytes > 0 ? CIPHER_BYTES : 0);
 }
 
-struct bytes rl_seal(const struct store_ids *ids, struct bytes plain, struct buf *room)
+struct bytes rl_seal(struct bytes plain, struct buf *room)
 {
-    if (rl_sealed_bytes(ids, plain.len) == plain.len) return plain;
+    if (rl_sealed_bytes(plain.len) == plain.len) return plain;
     room->len = 0;
     if (!cipher_seal(room, plain)) mem_die(plain.len);
     return buf_bytes(room);
@@ -61,7 +61,7 @@ static bool convert_segment(const struct store *s, struct bytes file, struct buf
     for (at = SEGMENT_HEAD_BYTES; ok && record_get(file, was.crc, at, &r);) {
         at += record_bytes(r.payload.len);
         ok = !was.is_sealed || rl_unseal(&r.payload, &plain) == NULL;
-        r.payload = rl_seal(&s->ids, r.payload, &sealed);
+        r.payload = rl_seal(r.payload, &sealed);
         r.batch = (uint32_t)out->len;
         record_put(out, head.crc, out->len, &r);
     }

@@ -23,7 +23,7 @@ void segment_head_put(uint8_t out[SEGMENT_HEAD_BYTES], const struct store_ids *i
 {
     memset(out, 0, SEGMENT_HEAD_BYTES);
     memcpy(out, magic, sizeof magic);
-    head->is_sealed = ids->seals;
+    head->is_sealed = cipher_writes();
     store32(out + 8, head->is_sealed ? FORMAT_SEALED : FORMAT);
     store32(out + 12, head->sequence);
     memcpy(out + 16, ids->cluster, sizeof ids->cluster);

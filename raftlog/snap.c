@@ -52,7 +52,7 @@ static void put_file(struct buf *out, const struct store_ids *ids, const struct 
 {
     uint64_t body = s->members.len + s->data.len;
     struct snap_head h = {
-        .format = ids->seals ? FORMAT_SEALED : FORMAT,
+        .format = cipher_writes() ? FORMAT_SEALED : FORMAT,
         .chunk_bytes = RAFT_SNAPSHOT_CHUNK_BYTES,
         .members_bytes = (uint32_t)s->members.len,
         .index = s->index,
@@ -88,7 +88,7 @@ void snapshot_put(struct buf *out, const struct store_ids *ids, const struct sto
 {
     struct buf room = {.tag = MEM_RAFT};
     struct store_snapshot sealed = *s;
-    sealed.data = rl_seal(ids, s->data, &room);
+    sealed.data = rl_seal(s->data, &room);
     put_file(out, ids, &sealed);
     buf_free(&room);
 }

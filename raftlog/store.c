@@ -113,12 +113,12 @@ void store__plan_segment(struct store *s, uint64_t first_index, uint64_t prev_te
     if (only) store__step(s, (struct step){.kind = STEP_CALL, .call = store__unlink});
 }
 
-static uint64_t op_bytes(const struct store *s, const struct store_op *op)
+static uint64_t op_bytes(const struct store_op *op)
 {
     if (op->kind == OP_TRUNCATE || op->kind == OP_MARK) return RECORD_HEAD_BYTES;
     uint64_t n = 0;
     for (uint32_t i = 0; i < op->count; i++)
-        n += record_bytes(rl_sealed_bytes(&s->ids, op->entries[i].payload.len));
+        n += record_bytes(rl_sealed_bytes(op->entries[i].payload.len));
     return n;
 }
 
@@ -127,7 +127,7 @@ static void put_record(struct store *s, struct record r)
     struct buf room = {.tag = MEM_RAFT};
     size_t before = s->out.len;
     r.batch = (uint32_t)s->synced;
-    r.payload = rl_seal(&s->ids, r.payload, &room);
+    r.payload = rl_seal(r.payload, &room);
     record_put(&s->out, s->head.crc, s->offset, &r);
     buf_free(&room);
     s->offset += s->out.len - before;
@@ -171,12 +171,12 @@ static void plan_records(struct store *s)
     struct store_op **link = &s->running;
     uint64_t bytes = 0;
     do {
-        bytes += op_bytes(s, s->head_op);
+        bytes += op_bytes(s->head_op);
         *link = pop(s);
         link = &(*link)->next;
     } while (s->head_op != NULL &&
              (s->head_op->kind == OP_APPEND || s->head_op->kind == OP_TRUNCATE) &&
-             bytes + op_bytes(s, s->head_op) <= RAFT_BATCH_BYTES_MAX);
+             bytes + op_bytes(s->head_op) <= RAFT_BATCH_BYTES_MAX);
     if (s->segment_count == 0 || s->offset + bytes > s->head.file_bytes)
         store__plan_segment(s, s->last_index + 1, s->last_term, bytes, false);
     s->out.len = 0;

@@ -35,8 +35,6 @@ enum record_type {
 struct store_ids {
     uint8_t cluster[16], node[20];
     uint64_t raft_id;
-    /* New data is encrypted. A standalone node's log has no secrets, and is not encrypted. */
-    bool seals;
 };
 struct store_meta {
     uint64_t sequence, term, vote;
@@ -98,11 +96,11 @@ void snapshot_put(struct buf *out, const struct store_ids *ids, const struct sto
 const char *snapshot_get(struct bytes file, const struct store_ids *ids, struct buf *body,
                          struct store_snapshot *out, uint64_t *offset_out);
 
-/* ---- Encryption at rest (sealing.c). Unless ids->seals is set and the text is not empty,
+/* ---- Encryption at rest (sealing.c). Unless it is on and the text is not empty,
  * rl_sealed_bytes() and rl_seal() return their input. */
 
-size_t rl_sealed_bytes(const struct store_ids *ids, size_t plain_bytes);
-struct bytes rl_seal(const struct store_ids *ids, struct bytes plain, struct buf *room);
+size_t rl_sealed_bytes(size_t plain_bytes);
+struct bytes rl_seal(struct bytes plain, struct buf *room);
 /* Decrypts *text into `room` and points *text at the result. Returns NULL, or the reason for a
  * failure. */
 const char *rl_unseal(struct bytes *text, struct buf *room);

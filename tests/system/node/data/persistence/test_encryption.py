@@ -9,7 +9,7 @@ import pytest
 
 from moonlib.cluster import soon, start_cluster
 from moonlib.resp import encode
-from moonlib.server import ROOT, StartFailed, start_moon, start_oracle
+from moonlib.server import ROOT, StartFailed, free_port, start_moon, start_oracle
 from moonlib.setups import crossing, usually
 from system.node.data.backup.test_backup import MOONCTL, create, ctl, now
 from system.node.data.persistence.test_checkpoint import STARTED, wait_rewritten
@@ -97,6 +97,9 @@ def test_a_dump_without_a_log(tmp_path, keys):
         assert node.process.wait(60) == 0
     assert not files_with(data, SECRET)
     (tmp_path / "other").write_text(secrets.token_hex(32))
+    with pytest.raises(StartFailed, match="Raft log.*of another key: add it to encryption-key-file"):
+        start_moon(folder=str(data), args=args(tmp_path / "other"))
+    shutil.rmtree(data / "raft")
     with pytest.raises(StartFailed, match="dump.rdb.*encrypted with a key that encryption-key-file does not hold"):
         start_moon(folder=str(data), args=args(tmp_path / "other"))
 
@@ -150,6 +153,17 @@ def test_a_cluster_hides_its_definitions_while_keys_change(keys):
         assert [files_with(each.folder, SECRET) for each in cluster.nodes] == [[], []]
 
 
+def test_a_single_node_hides_the_credentials_of_its_jobs(tmp_path, keys):
+    """Nothing listens at the endpoint. The first start is unencrypted, so the second must also rewrite what is there."""
+    env = {**os.environ, "AWS_ACCESS_KEY_ID": "id", "AWS_SECRET_ACCESS_KEY": SECRET, "AWS_REGION": "here"}
+    for name, given in (("first", []), ("second", args(keys))):
+        with start_moon(folder=str(tmp_path), appendonly="yes", args=given) as node:
+            declare = [MOONCTL, "cluster", "set", "--backup", f"s3://bucket/{name}", "--s3-endpoint", f"http://127.0.0.1:{free_port()}", "--keep", "7d"]
+            said = subprocess.run([*declare, "--wait", "1ms", "-p", str(node.port)], env=env, capture_output=True, text=True, check=False).stderr
+            assert "has not made its first copy" in said, said
+        assert bool(files_with(tmp_path, SECRET)) == (not given)
+
+
 def test_the_first_encrypted_member_file_is_read(tmp_path):
     fixture = os.path.join(ROOT, "tests", "fixtures", "member-v2")
     shutil.copytree(fixture, tmp_path / "raft")
@@ -186,6 +200,7 @@ def test_refusals(tmp_path, keys):
                        (args(tmp_path / "none"), "cannot read .*none: No such file"), (args(tmp_path / "short"), "short, line 1: a key has 64 hex digits"),
                        (args(tmp_path / "long"), "long is no file of keys"), (args(keys), "holds no key"), (["--encryption-at-rest", "aes-256-gcm"], "needs encryption-key-file"),
                        (args("keys"), "the path must begin with /")):
+        shutil.rmtree(data / "raft", ignore_errors=True)  # Otherwise the Raft log would be the first to miss its key.
         with pytest.raises(StartFailed, match=why):
             start_moon(**options, args=given)
     assert os.path.exists(MOONCTL)
