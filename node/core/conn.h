@@ -351,6 +351,8 @@ void conn__recall(struct conn *c);
 /* Like buf_try_room() for one of c's buffers. c's workspace pays for it. */
 MUST_CHECK bool conn__try_room(const struct conn *c, struct buf *b, size_t more);
 void conn_flush(struct conn *c); /* Starts sending the output that is allowed to leave. */
+/* Returns how many bytes of `out` may be sent, and begins the commit wait of the others. */
+size_t conn_release_output(struct conn *c);
 /* Returns a writer for c's next reply, placed so that replies stay in order. Finish it with
  * conn_reply_end(). */
 static inline struct reply conn__reply_begin(struct conn *c, size_t *start_out)

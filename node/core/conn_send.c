@@ -133,6 +133,12 @@ static bool is_answered_soon(struct conn *c)
     return now_ns - c->lingers_ns < LINGER_NS_MAX;
 }
 
+size_t conn_release_output(struct conn *c)
+{
+    size_t may = c->marks != NULL ? (size_t)(c->open_end - c->out_begin) : c->out.len;
+    return unlikely(c->flags & CONN_COMMITS) ? c->may_send(c, may) : may;
+}
+
 void conn_flush(struct conn *c)
 {
     if (c->flags & CONN_CLOSING) return;
@@ -151,8 +157,7 @@ void conn_flush(struct conn *c)
         return;
     }
     if (is_answered_soon(c)) return;
-    size_t may = c->marks != NULL ? (size_t)(c->open_end - c->out_begin) : c->out.len;
-    if (unlikely(c->flags & CONN_COMMITS)) may = c->may_send(c, may);
+    size_t may = conn_release_output(c);
     if (unlikely(c->pieces != NULL)) {
         send_piece(c);
     } else if (may > 0) {

@@ -243,11 +243,15 @@ void clients_run(struct worker *w)
         advance(w, &clients[__builtin_ctz(*left)]);
 }
 
+size_t conn_release_output(struct conn *c)
+{
+    return c->flags & CONN_COMMITS ? flow_commit_wait(c, c->out.len) : c->out.len;
+}
+
 static void flush(struct client *c)
 {
     struct conn *conn = &c->conn;
-    size_t open =
-        conn->flags & CONN_COMMITS ? flow_commit_wait(conn, conn->out.len) : conn->out.len;
+    size_t open = conn_release_output(conn);
     for (size_t at = 0; at < open; at += sizeof(struct operation)) {
         struct operation op;
         memcpy(&op, conn->out.data + at, sizeof op);

@@ -281,6 +281,20 @@ static void look_at(struct flow_client *fc, uint64_t now_ms)
     if (held) conn_resume(c, WAIT_PAUSE);
 }
 
+static void release_early(struct conn *c, void *unused)
+{
+    (void)unused;
+    if ((c->flags & CONN_COMMITS) && !(c->flags & CONN_CLOSING)) (void)conn_release_output(c);
+}
+
+/* A handover is about to give up the lease. Replies that wait for later ones, or for the socket,
+ * must pass their commit wait before that. */
+void flow__clients_replies_sent(struct worker *w)
+{
+    if (unlikely(flows.orders.service == GROUP_HOLD) && flows.leads && flow_has_lease())
+        worker_each_conn(w, release_early, NULL);
+}
+
 void flow__clients_iteration(struct worker *w)
 {
     struct commit_wait_worker *g = &commit_waits[w->index];

@@ -460,6 +460,7 @@ const struct worker_module flow_module = {.state_bytes = sizeof(struct flow_work
                                           .enter_cluster = enter_cluster,
                                           .iteration_begin = iteration_begin,
                                           .iteration_end = iteration_end,
+                                          .replies_sent = flow__clients_replies_sent,
                                           .pending = pending,
                                           .conn_closed = flow__client_closed,
                                           .has_pending_work = has_pending_work,

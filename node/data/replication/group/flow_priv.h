@@ -217,6 +217,7 @@ void flow__clients_paused(bool began, bool ended);
 void flow__clients_begin_iteration(struct worker *w);
 void flow__clients_stop(struct worker *w);
 void flow__clients_iteration(struct worker *w);
+void flow__clients_replies_sent(struct worker *w);
 bool flow__clients_wait(const struct worker *w);
 void flow__client_closed(struct conn *c);
 

@@ -441,6 +441,22 @@ def test_a_transaction_with_a_script_does_not_read_half_a_copy(group, script):
     assert_equal(primary, replica)
 
 
+def test_a_planned_failover_spares_replies_that_wait_for_the_socket():
+    value = b"v" * (16 << 20)
+    with start_cluster(1, 1) as cluster:
+        primary, replica = members = in_sync(groups_of(cluster)[0])
+        set_mode(members, "sync")
+        with primary.client() as slow:
+            slow.call("SET", "large", value)
+            slow.send(encode(["GET", "large"]))
+            select.select([slow.socket], [], [], 60)
+            slow.send(encode(["INCR", "count"]))
+            soon(lambda: primary.call("GET", "count") == b"1")
+            hand_over(replica)
+            soon(lambda: in_sync(members)[0] is replica)
+            assert [len(slow.read_raw()), slow.read_raw()] == [len(encode([value])) - len(b"*1\r\n"), b":1\r\n"]
+
+
 def test_planned_failovers_over_tls_copy_nothing(tmp_path):
     certs = Certificates(tmp_path)
     args = [*STEADY, "--tls-cluster-name", "node", *certs.args(certs.make("node", "DNS:node"))]

@@ -39,6 +39,11 @@ void worker_each_conn(struct worker *w, void (*fn)(struct conn *c, void *ctx), v
     fn(&client, ctx);
 }
 
+size_t conn_release_output(struct conn *c)
+{
+    return flow_commit_wait(c, c->out.len);
+}
+
 void conn_close_now(struct conn *c)
 {
     c->flags |= CONN_CLOSING;
