@@ -394,7 +394,7 @@ def test_woken_commands_do_not_keep_all_the_values_that_they_load(mode):
 
 def test_a_crowd_across_nodes_does_not_keep_all_the_values_that_it_loads():
     limit, count = 96 << 20, 150
-    with start_cluster(2, shards=2, args=[*ON, "--maxmemory", "64mb"], prefix=in_container(limit)) as cluster:
+    with start_cluster(2, shards=2, args=[*ON, "--maxmemory", "64mb", "--busy-reply-threshold", 60_000], prefix=in_container(limit)) as cluster:
         near, far = cluster.nodes
         tenant = Workspace(near.server, "SPREAD", "BYTES", "8mb")
         c, admin = tenant.client(), far.client()
