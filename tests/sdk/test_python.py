@@ -106,6 +106,13 @@ def test_cache(docs):
     assert (docs.cache.invalidate_prefix("doc:*", count=3), docs.cache.invalidate("doc:*1"), docs.dbsize()) == (1, False, 20)
 
 
+def test_a_miss_has_documents_but_no_cache_entries_of_other_prefixes(docs):
+    for user in "ann", "bob":
+        docs.cache.store(f"doc:{user}:1", [-1, 0], answer=user)
+    missed = docs.cache.lookup("docs", "doc:ann:", [-2, 0], fallback_k=3)
+    assert [hit.key for hit in missed.results] == ["doc:ann:1", "doc:0"] and missed.results[0].fields == {"answer": "ann"}
+
+
 def test_threshold_zero_takes_the_same_vector_under_cosine(client):
     client.vector.create_index("docs", metric="COSINE")
     for n in range(1, 9):

@@ -9,6 +9,8 @@ from ._search import decode, knn_query
 from .encoding import Vector, encode_vector
 from .types import CacheSearchResult
 
+_ENTRY_MARK = "__cache"  # This field tells an entry from the other documents of its index.
+
 # Stores an entry atomically, so that it is never seen without its TTL or with fields of the entry that it replaces.
 _STORE = """#!lua
 redis.call('UNLINK', KEYS[1])
@@ -28,6 +30,10 @@ def _scan(prefix: str, count: int, visit: Callable[[list[bytes]], Steps[None]]) 
             return
 
 
+def _is_under(key: str | bytes, prefix: str | bytes) -> bool:
+    return (key.encode() if isinstance(key, str) else key).startswith(prefix.encode() if isinstance(prefix, str) else prefix)
+
+
 def cache_search(
     _namespace: object,
     index: str,
@@ -41,6 +47,7 @@ def cache_search(
 ) -> Steps[CacheSearchResult]:
     """The nearest entry under `cache_prefix` if it is near enough, else the `fallback_k` nearest documents.
 
+    Entries that `store` has written under other prefixes are left out of those.
     `threshold` is a distance: 0 takes only exact matches, and with COSINE 0.05 means a similarity of 0.95.
     `k` is another name for `fallback_k`.
     """
@@ -48,6 +55,8 @@ def cache_search(
     options = ["PARAMS", 2, "vector", encode_vector(vector), "THRESHOLD", threshold, "FALLBACK", "KNN", fallback_k]
     reply = yield ["FT.CACHESEARCH", index, cache_prefix, knn_query(fallback_k, field_name), *options]
     results = yield from nearest(index, reply, field_name)
+    results[:] = [each for each in results if each.fields.pop(_ENTRY_MARK, None) is None or _is_under(each.key, cache_prefix)]
+    results.total = len(results)
     return CacheSearchResult(results, any(result.cache_hit for result in results))
 
 
@@ -62,7 +71,7 @@ class CacheCommands(Namespace[Runner]):
         if ttl is not None and ttl < 0.001:
             raise ValueError("ttl is at least 0.001 seconds, or None for no expiry")
         words = [word for pair in fields.items() for word in pair]
-        yield ["EVAL", _STORE, 1, key, round((ttl or 0) * 1000), field_name, encode_vector(vector), *words]
+        yield ["EVAL", _STORE, 1, key, round((ttl or 0) * 1000), field_name, encode_vector(vector), _ENTRY_MARK, 1, *words]
 
     @operation
     def invalidate(self, key: str) -> Steps[bool]:

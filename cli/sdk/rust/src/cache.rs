@@ -8,12 +8,15 @@ use crate::reply::nearest;
 use crate::vector::DISTANCE;
 use crate::{MoonClient, Result, SearchOptions, SearchResult, encode_vector};
 
+/// This field tells an entry from the other documents of its index.
+const ENTRY_MARK: &str = "__cache";
+
 /// The outcome of [`CacheCommands::lookup`].
 #[derive(Debug, Clone, PartialEq)]
 pub enum CacheLookup {
     /// The cached entry.
     Hit(SearchResult),
-    /// The nearest documents of the index.
+    /// The nearest documents of the index, without the entries that [`CacheCommands::store`] has written under other prefixes.
     Miss(Vec<SearchResult>),
 }
 
@@ -33,6 +36,7 @@ impl CacheCommands {
             .knn(command.arg((index, prefix)), &encode_vector(vector), k)
             .arg(("THRESHOLD", threshold, "FALLBACK", "KNN", k));
         let mut found = nearest(&self.0.run(&command).await?, DISTANCE)?;
+        found.retain_mut(|near| near.fields.0.remove(ENTRY_MARK).is_none() || near.key.starts_with(prefix));
         Ok(match found.first() {
             Some(first) if first.fields.get::<String>("cache_hit")? == "true" => CacheLookup::Hit(found.remove(0)),
             _ => CacheLookup::Miss(found),
@@ -42,7 +46,7 @@ impl CacheCommands {
     /// Creates or replaces an entry, in one transaction with its TTL.
     pub async fn store(&self, key: &str, vector: &[f32], fields: &[(&str, &str)], ttl: Option<Duration>) -> Result<()> {
         let mut transaction = redis::pipe();
-        transaction.atomic().unlink(key).cmd("HSET").arg((key, &self.1, encode_vector(vector), fields));
+        transaction.atomic().unlink(key).cmd("HSET").arg((key, &self.1, encode_vector(vector), ENTRY_MARK, 1, fields));
         if let Some(ttl) = ttl {
             transaction.cmd("PEXPIRE").arg((key, ttl.as_millis().to_string()));
         }

@@ -80,6 +80,7 @@ fn cache_and_session() -> Result<()> {
         cache.store("c:*1", &[0.0, 9.0], &[("answer", "42")], Some(Duration::from_secs(900))).await?;
         assert!(matches!(cache.lookup("c", "c:*", &[0.0, 9.0], 0.0, 3).await?, CacheLookup::Hit(hit) if hit.key == "c:*1"));
         assert!(matches!(cache.lookup("c", "c:*", &[0.0, 8.0], 0.5, 3).await?, CacheLookup::Miss(near) if near.len() == 3));
+        assert!(matches!(cache.lookup("c", "c:ann:", &[0.0, 9.0], 0.5, 2).await?, CacheLookup::Miss(near) if keys(&near) == ["c:0"]));
         assert_eq!(cache.scan_keys("c:*").await?.len(), 1);
         assert!(client.ttl("c:*1").await?.raw() > 0 && cache.invalidate("c:*1").await?);
         Ok(())
