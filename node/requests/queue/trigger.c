@@ -7,6 +7,7 @@
 
 #include "node/access/acl/acl.h"
 #include "node/access/workspace/workspace.h"
+#include "node/cluster/member/cluster.h"
 #include "node/core/commands.h"
 #include "node/requests/pubsub/channels.h"
 #include "shard/base/log.h"
@@ -139,11 +140,40 @@ static bool connect_run(struct worker *w, struct trigger_run *run, const struct 
     return true;
 }
 
+static const struct cmd_spec *spec_of(const struct bytes *argv, uint32_t argc)
+{
+    const struct cmd_spec *spec = commands_find(argv[0]);
+    if (spec == NULL || spec->subs == NULL) return spec;
+    return argc > 1 ? commands_find_sub(spec, argv[1]) : NULL;
+}
+
+static bool fits_arity(const struct cmd_spec *spec, uint32_t argc)
+{
+    return spec->arity >= 0 ? argc == (uint32_t)spec->arity : argc >= (uint32_t)-spec->arity;
+}
+
+/* True if the command has a key outside of the queue's slot. It must then be forwarded, because
+ * nobody would follow a redirect. */
+static bool leaves_slot(struct arena *scratch, uint16_t slot, struct bytes words)
+{
+    uint32_t argc = queue_words_count(words);
+    struct bytes *argv = arena_alloc(scratch, argc * sizeof *argv);
+    for (uint32_t i = 0; i < argc; i++)
+        if (!queue_words_next(&words, &argv[i])) return false;
+    const struct cmd_spec *spec = argc > 0 ? spec_of(argv, argc) : NULL;
+    if (spec == NULL || !fits_arity(spec, argc)) return false;
+    uint32_t *at = arena_alloc(scratch, argc * sizeof *at);
+    for (uint32_t n = spec_key_positions(spec, argv, argc, at); n > 0; n--)
+        if (cluster_slot_of(spec, argv[at[n - 1]]) != slot) return true;
+    return false;
+}
+
 /* Sends the trigger's command. Returns false if that must be retried later. */
-static bool start_command(struct queue *q, const struct db_key *key, struct bytes user,
-                          struct bytes words)
+static bool start_command(struct queue_edit *e, struct bytes user, struct bytes words)
 {
     struct worker *w = worker_self();
+    struct queue *q = e->q;
+    const struct db_key *key = &e->key.change.key;
     struct session session = {
         .db = key->db, .proto = 2, .trigger_depth = (uint8_t)(q->trigger_depth + 1)};
     if (!acl_become(&session, user)) {
@@ -154,6 +184,7 @@ static bool start_command(struct queue *q, const struct db_key *key, struct byte
     struct trigger_run *run =
         q->trigger_run == NULL ? take_run(work_memory_for(key->name).tenant) : NULL;
     if (run == NULL) return false;
+    session.wants_proxy = w->map != NULL && leaves_slot(e->x->scratch, key->slot, words);
     if (!connect_run(w, run, &session, scope_of(key->name))) {
         run->is_taken = false;
         return false;
@@ -225,7 +256,7 @@ void queue_trigger_fire(struct queue_edit *e)
     const struct db_key *key = &e->key.change.key;
     struct bytes first, rest = buf_bytes(&e->q->trigger);
     if (!queue_words_next(&rest, &first) ||
-        (rest.len == 0 ? publish(e->x, key->name, first) : start_command(e->q, key, first, rest)))
+        (rest.len == 0 ? publish(e->x, key->name, first) : start_command(e, first, rest)))
         schedule_for_delayed(e);
 }
 
@@ -267,11 +298,9 @@ void queue_trigger_check_copied(struct queue *q, const struct exec *x)
 static const char *refuse_command(uint16_t user, const struct db_key *key, const struct bytes *argv,
                                   uint32_t argc)
 {
-    const struct cmd_spec *spec = commands_find(argv[0]);
-    if (spec != NULL && spec->subs != NULL)
-        spec = argc > 1 ? commands_find_sub(spec, argv[1]) : NULL;
+    const struct cmd_spec *spec = spec_of(argv, argc);
     if (spec == NULL) return "ERR unknown command after CMD: COMMAND LIST names them all";
-    if (spec->arity >= 0 ? argc != (uint32_t)spec->arity : argc < (uint32_t)-spec->arity)
+    if (!fits_arity(spec, argc))
         return "ERR wrong number of arguments for the command after CMD: COMMAND DOCS describes "
                "them";
     if ((spec->flags & (CMD_ADMIN | CMD_PROTECTED | CMD_BLOCKING)) ||

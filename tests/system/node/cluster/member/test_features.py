@@ -119,6 +119,16 @@ def test_a_message_may_die_while_its_slot_moves_key_by_key(first):
         assert [entry for entry, _ in target.call("MQ", "DLQ", "READ", "{b}q")] == [early, late]
 
 
+def test_the_command_of_a_trigger_reaches_the_keys_of_another_node():
+    with start_cluster(2, args=["--cluster-mode", "redirect"]) as cluster:
+        first, second = cluster.nodes
+        first.call("MQ", "CREATE", "{b}q")
+        for command in ("SET", "a", 1), ("MSET", "a", 2, "b", 2):
+            first.call("MQ", "TRIGGER", "{b}q", "CMD", len(command), *command, "DEBOUNCE", 0)
+            first.call("MQ", "PUSH", "{b}q", "f", "v")
+            soon(lambda command=command: second.call("GET", "a") == b"%d" % command[-1])
+
+
 def test_a_tenant_with_a_quota_sets_a_trigger_through_every_node():
     with start_cluster(2) as cluster:
         tenant = cluster.nodes[0].call("WS", "CREATE", "tenant", "KEYS", 1000)
