@@ -157,6 +157,13 @@ def test_full_text_queries(g):
     assert not found(g, "jungle")
 
 
+def test_words_with_hyphens_match_in_a_row(g):
+    g.rows("CREATE FULLTEXT INDEX FOR (d:Doc) ON (d.t, d.u)")
+    g.rows("CREATE (:Doc {n: 1, t: 'a well-known book'}), (:Doc {n: 2, t: 'known well', u: 'state-of-the-art'}), (:Doc {n: 3, u: 'well known'})")
+    for text, wanted in {"well-known": [1, 3], "@t:well-known": [1], "well -well-known": [2], "well-known-books": [1], "state-of-the-art": [2]}.items():
+        assert sorted(found(g, text)) == wanted, text
+
+
 @pytest.mark.full
 def test_a_search_for_each_new_node_takes_linear_time(g):
     """If each search had to process all the new nodes again, this would take 2.5 billion steps."""

@@ -106,6 +106,29 @@ static bool find_word(struct fulltext *f, const struct node *n, struct gidset *o
     return true;
 }
 
+/* True for plain words that must stand in a row, as those of `well-known` do. */
+static bool is_row_of_words(const struct node *n)
+{
+    if (n->kind != NODE_AND || !n->has_slop || n->slop != 0 || !n->in_order) return false;
+    for (const struct node *kid = n->kids; kid != NULL; kid = kid->next)
+        if (kid->kind != NODE_WORD || kid->term.how != TEXT_WORD || kid->fields.v != n->fields.v)
+            return false;
+    return n->kids != NULL;
+}
+
+/* The text index takes a word that has spaces as a phrase. */
+static bool find_row_of_words(struct fulltext *f, const struct node *n, struct gidset *out)
+{
+    struct gtext text = {.c = f->c};
+    for (const struct node *kid = n->kids; kid != NULL; kid = kid->next) {
+        gtext_add(&text, kid->term.text);
+        gtext_add(&text, BYTES_LIT(" "));
+    }
+    struct node row = *n->kids;
+    row.term.text = bytes_view(text.data, text.len);
+    return !f->c->failed && find_word(f, &row, out);
+}
+
 static bool find_all(struct fulltext *f, struct gidset *out)
 {
     for (uint32_t i = 0; i < f->indexes.count; i++) {
@@ -170,6 +193,7 @@ static bool find(struct fulltext *f, const struct node *n, struct gidset *out)
 {
     if (n->kind == NODE_NONE || only_stop_words(f, n)) return true;
     if (n->kind == NODE_WORD) return find_word(f, n, out);
+    if (is_row_of_words(n)) return find_row_of_words(f, n, out);
     if (n->kind == NODE_ALL) return find_all(f, out);
     if (n->kind == NODE_AND && !n->has_slop && !n->in_order)
         return find_intersection(f, n->kids, NULL, out);
