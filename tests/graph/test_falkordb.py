@@ -30,7 +30,7 @@ def test_prefixes_and_semicolons_may_repeat(g):
 def test_functions_are_listed(g):
     listed = {name: rest for name, *rest in g.rows("CALL dbms.functions() YIELD name, return_type, arguments, aggregation, variable_len")}
     assert listed["left"] == ["String or Null", ["String or Null", "Integer or Null"], False, False]
-    assert listed["count"][2] and listed["coalesce"][3]
+    assert listed["count"][2] and listed["coalesce"][3] and not listed["prev"][2]
     for name in listed:
         with pytest.raises(ReplyError, match="Received 300 arguments|not defined"):
             g.value(f"{name}({', '.join(['x'] * 300)})")

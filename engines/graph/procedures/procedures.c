@@ -59,7 +59,8 @@ static bool list_procedures(struct gctx *c, struct gprocedure_call *call)
     return true;
 }
 
-static bool yield_function(struct gctx *c, struct gprocedure_call *call, const struct gfunction *f)
+static bool yield_function(struct gctx *c, struct gprocedure_call *call, const struct gfunction *f,
+                           bool aggregates)
 {
     char names[1 + COUNT_OF(f->takes)][GV_TYPE_NAMES_BYTES];
     struct gvalue types[COUNT_OF(names)];
@@ -71,7 +72,6 @@ static bool yield_function(struct gctx *c, struct gprocedure_call *call, const s
     }
     struct gvalue about = gv_list(types, 1 + shown);
     if (!gctx_work(c, 20) || !gv_copy(c, &c->scratch, &about)) return false;
-    bool aggregates = f->run == NULL;
     return call->yield(call,
                        (struct gvalue[]){gv_string(bytes_of(f->name)), about.items[0],
                                          gv_list(about.items + 1, shown), gv_bool(false),
@@ -128,10 +128,11 @@ static bool list_functions(struct gctx *c, struct gprocedure_call *call)
         {"percentileCont", 2, 2, {GV_NUMBER, GV_NUMBER}, .returns = GV_BIT(GV_FLOAT)},
         {"percentileDisc", 2, 2, {GV_NUMBER, GV_NUMBER}, .returns = GV_NUMBER}};
     for (size_t i = 0; i < COUNT_OF(aggregates); i++)
-        if (!yield_function(c, call, &aggregates[i])) return false;
+        if (!yield_function(c, call, &aggregates[i], true)) return false;
     for (uint32_t i = 0; gfunction_at(i) != NULL; i++)
-        if (!yield_function(c, call, gfunction_at(i))) return false;
-    return list_user_functions(c, call);
+        if (!yield_function(c, call, gfunction_at(i), false)) return false;
+    static const struct gfunction prev = {"prev", 1, 1, .returns = 0}; /* The parser knows it. */
+    return yield_function(c, call, &prev, false) && list_user_functions(c, call);
 }
 
 bool gproc__expect(struct gctx *c, const char *what, struct gvalue v, enum gv_type type)
