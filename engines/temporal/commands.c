@@ -19,16 +19,27 @@ const char *temporal_retain_fault(struct bytes prefix, struct bytes ms, int64_t 
     return NULL;
 }
 
+const char *temporal_removal_fault(const struct shard *s, uint8_t db, struct bytes prefix)
+{
+    for (const struct rule *r = history_of(s)->rules; r != NULL; r = r->next)
+        if (r->db == db && r->index.data != NULL && bytes_equal(r->prefix, prefix))
+            return "ERR the rule of this prefix belongs to an index, which needs the history: "
+                   "TEMPORAL.RULES names the index, and FT.DROPINDEX removes it with its rule";
+    return NULL;
+}
+
 static void run_retain(struct exec *x)
 {
     struct history *h = history_of(x->shard);
     struct rule r = {.prefix = x->argv[1], .db = x->key.db};
     const char *error = temporal_retain_fault(r.prefix, x->argv[2], &r.retain_ms);
+    bool is_new = *rules_find(h, &r) == NULL;
+    if (error == NULL && is_new && r.retain_ms == 0)
+        error = temporal_removal_fault(x->shard, r.db, r.prefix);
     if (error != NULL) {
         reply_error(x->reply, error);
         return;
     }
-    bool is_new = *rules_find(h, &r) == NULL;
     if (is_new && r.retain_ms > 0 && !temporal_rules_fit(x, scope_of(r.prefix), &r.prefix, 1))
         return;
     /* Every shard would log the removal of a rule that cannot exist, however long its prefix. */

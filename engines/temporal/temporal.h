@@ -9,6 +9,9 @@
 #define TEMPORAL_PREFIX_BYTES_MAX 4096u
 /* Reads the arguments of TEMPORAL.RETAIN. Returns NULL or the error. */
 const char *temporal_retain_fault(struct bytes prefix, struct bytes ms, int64_t *ms_out);
+/* Checks TEMPORAL.RETAIN prefix 0 for a prefix that has no rule of that command. Returns NULL or
+ * the error. */
+const char *temporal_removal_fault(const struct shard *s, uint8_t db, struct bytes prefix);
 #define ERR_AS_OF "ERR AS_OF takes a Unix time in milliseconds, as TEMPORAL.SNAPSHOT_AT returns it"
 
 enum temporal_record { /* See engines/temporal/FORMAT.md. */

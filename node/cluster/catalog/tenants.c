@@ -91,6 +91,9 @@ void tenants__retain(struct plan *p)
     char number[NUM_I64_TEXT_MAX];
     int64_t ms;
     const char *error = temporal_retain_fault(prefix, p->argv[2], &ms);
+    if (error == NULL && old == NULL && ms == 0 &&
+        !plan__excuses(p, plan__tombstone(p, def_key(DEF_RULE, prefix))))
+        error = temporal_removal_fault(p->shard, 0, prefix);
     if (error != NULL) {
         reply_error(p->reply, error);
         return;

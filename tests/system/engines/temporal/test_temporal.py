@@ -231,7 +231,7 @@ def test_refusals_say_what_to_do(c, node):
     for command, hint in {
         "TEMPORAL.GET k AS_OF 1": "TEMPORAL.RETAIN", "TEMPORAL.GET d AS_OF noon": "milliseconds", "TEMPORAL.GET d AT 1": "AS_OF",
         "TEMPORAL.HISTORY d FROM 1": "horizon", "TEMPORAL.HISTORY d COUNT": "syntax", "TEMPORAL.RETAIN d -1": "0 removes",
-        "TEMPORAL.RETAIN d* 1000": "no pattern", "TEMPORAL.SNAPSHOT_AT monday": "Store the time",
+        "TEMPORAL.RETAIN d* 1000": "no pattern", "TEMPORAL.RETAIN d 0": "FT.DROPINDEX", "TEMPORAL.SNAPSHOT_AT monday": "Store the time",
         "FT.SEARCH plain * AS_OF 1": "TEMPORAL RETAIN", "FT.SEARCH kept word AS_OF 1": "horizon", "FT.AGGREGATE kept * AS_OF 1": "FT.SEARCH",
         "FT.CREATE x TEMPORAL SCHEMA t TEXT": "RETAIN", "GRAPH.QUERY g 'CREATE ()' VALID_AT 1": "only read",
         "GRAPH.QUERY g 'MATCH (n) RETURN n' VALID_AT 1": "node 0 has a String", "GRAPH.QUERY g 'RETURN 1' AS_OF 1": "TEMPORAL.RETAIN",

@@ -152,6 +152,17 @@ def test_a_node_at_its_memory_limit_gets_them_too(shared):
         full.call("CONFIG", "SET", "maxmemory", 0)
 
 
+def test_the_rule_of_an_index_goes_only_with_the_index(shared):
+    first = shared.nodes[0]
+    first.call("FT.CREATE", "kept", "PREFIX", 1, "kept:", "TEMPORAL", "RETAIN", 60000, "SCHEMA", "t", "TEXT")
+    assert all("FT.DROPINDEX" in node.error("TEMPORAL.RETAIN", "kept:", 0) for node in shared.nodes)
+    first.call("TEMPORAL.RETAIN", "kept:", 1000)
+    assert not any(node.error("TEMPORAL.RETAIN", "kept:", 0) for node in shared.nodes)  # A cluster client sends it to each.
+    assert "FT.DROPINDEX" in first.error("TEMPORAL.RETAIN", "kept:", 0)
+    first.call("FT.DROPINDEX", "kept")
+    assert not any(node.error("TEMPORAL.RETAIN", "kept:", 0) for node in shared.nodes)
+
+
 def test_they_outlast_restarts_and_reach_nodes_that_were_away():
     with start_cluster(primaries=3, args=["--rename-command", "FT.ALIASUPDATE", ""]) as cluster:
         first, second, away = cluster.nodes
