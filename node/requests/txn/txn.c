@@ -433,9 +433,14 @@ static bool watch(struct transaction *t, const struct request *rq)
     struct predicate p = predicate_of(&t->draft, rq);
     if (t->read_committed || draft_watches(&t->draft, &p)) return true;
     if (p.kind != PREDICATE_NAMES && one_address.searches_other_nodes(t->worker)) {
-        refuse(t->conn, rq,
-               "CROSSSLOT a search reads other nodes, which a transaction cannot validate. Use "
-               "TXN BEGIN READCOMMITTED, or send CLIENT CAPA proxy");
+        refuse(
+            t->conn, rq,
+            ask_is_query(rq->spec)
+                ? "CROSSSLOT a search reads other nodes, which a transaction cannot validate. Use "
+                  "TXN BEGIN READCOMMITTED, or send CLIENT CAPA proxy"
+                : "CROSSSLOT this command depends on other nodes, which a transaction cannot "
+                  "validate. "
+                  "Use TXN BEGIN READCOMMITTED, or send it outside of the transaction");
         return false;
     }
     if (!barrier_begin(t->worker)) {

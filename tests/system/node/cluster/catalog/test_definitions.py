@@ -163,6 +163,13 @@ def test_the_rule_of_an_index_goes_only_with_the_index(shared):
     assert not any(node.error("TEMPORAL.RETAIN", "kept:", 0) for node in shared.nodes)
 
 
+def test_a_txn_refuses_a_list_of_them_with_advice_that_helps(shared):
+    with shared.primaries[0].client() as c:
+        refused = c.pipeline([("CLIENT", "CAPA", "proxy"), ("TXN", "BEGIN"), ("FT._LIST",), ("TXN", "ABORT")])[2]
+        assert "READCOMMITTED, or send it outside" in str(refused)
+        assert c.pipeline([("TXN", "BEGIN", "READCOMMITTED"), ("FT._LIST",), ("TXN", "COMMIT")])[1] == c.call("FT._LIST")
+
+
 def test_they_outlast_restarts_and_reach_nodes_that_were_away():
     with start_cluster(primaries=3, args=["--rename-command", "FT.ALIASUPDATE", ""]) as cluster:
         first, second, away = cluster.nodes
