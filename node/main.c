@@ -17,6 +17,7 @@
 #include "node/core/restart.h"
 #include "node/core/secure.h"
 #include "node/core/worker_priv.h"
+#include "node/data/persistence/load.h"
 #include "node/operator/config/config.h"
 #include "node/requests/dispatch/dispatch.h"
 #include "shard/base/cpu.h"
@@ -403,6 +404,7 @@ int main(int argc, char **argv)
         int status = p->run_tool(io);
         if (status >= 0) return status;
     }
+    if (!load_check_keys(io)) return 1;
     FOR_MODULES(p, choose_shards)
     p->choose_shards(io);
     raise_file_limit();

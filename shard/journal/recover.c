@@ -10,6 +10,7 @@
 #include "shard/base/log.h"
 #include "shard/base/planted.h"
 #include "shard/journal/journal_priv.h"
+#include "shard/journal/scrub.h"
 #include "shard/journal/ship.h"
 
 #define WHERE_BYTES (JOURNAL_PATH_MAX + 64)
@@ -403,4 +404,43 @@ enum rc journal__recover(struct journal_set *set, struct buf *why)
         for (uint32_t l = 0; l < m->generations[i].logs; l++)
             set->total_bytes += m->generations[i].log[l].apply_end - m->generations[i].log[l].start;
     return RC_OK;
+}
+
+/* ---- Checking the keys of encryption, before a start changes any file. */
+
+static enum rc check_key(struct journal_set *set, const struct journal__generation *g,
+                         uint32_t log_index, struct buf *why)
+{
+    struct journal__walk w;
+    char where[WHERE_BYTES];
+    if (!g->encrypted || check_files(set, g, log_index, why) != RC_OK ||
+        journal__walk_open(&w, set->io, set, g, log_index) != RC_OK)
+        return RC_OK;
+    enum rc rc = RC_OK;
+    while (rc == RC_OK && w.cipher == NULL && w.lsn < g->log[log_index].end)
+        rc = journal__walk_frame(&w);
+    if (rc == RC_INVALID) {
+        journal__reader_where(&w.r, w.lsn, where, sizeof where);
+        why->len = 0;
+        buf_addf(why, "%s: %s", where, w.what);
+    }
+    journal__walk_close(&w);
+    return rc == RC_INVALID ? rc : RC_OK;
+}
+
+enum rc journal_check_keys(struct io *io, const char *dir, struct buf *why)
+{
+    struct journal_set *set = mem_zalloc(MEM_JOURNAL, sizeof *set);
+    const struct journal__manifest *m = &set->manifest;
+    set->io = io;
+    journal__path(set->dir, dir, "log");
+    enum rc rc = journal__manifest_read(io, set->dir, "MANIFEST", &set->manifest, why);
+    if (rc == RC_OK) rc = journal__files_list(set, why);
+    bool is_listed = rc == RC_OK;
+    for (uint32_t i = 0; i < m->count; i++)
+        for (uint32_t l = 0; l < m->generations[i].logs && rc == RC_OK; l++)
+            rc = check_key(set, &m->generations[i], l, why);
+    journal__manifest_free(&set->manifest);
+    mem_free(MEM_JOURNAL, set, sizeof *set);
+    return is_listed || rc == RC_NOTFOUND ? rc : RC_OK;
 }

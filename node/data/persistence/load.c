@@ -43,6 +43,7 @@
 #include "shard/exec/compaction.h"
 #include "shard/exec/links.h"
 #include "shard/journal/checkpoint.h"
+#include "shard/journal/scrub.h"
 #include "shard/journal/ship.h"
 #include "shard/rt/notify.h"
 
@@ -545,6 +546,24 @@ static int run_tool(struct io *io)
     if (config.decrypt_dump[0] != NULL)
         return dump_file_decrypt(io, config.decrypt_dump[0], config.decrypt_dump[1]);
     return config.check_log ? log_check_run(io) : -1;
+}
+
+/* Opening the Raft log encrypts it with the first key. A wrong key file must be refused before
+ * that, or the directory would need both files from then on. */
+bool load_check_keys(struct io *io)
+{
+    struct buf why = {.tag = MEM_NODE};
+    if (load_until_us != 0) return true; /* What is discarded needs no key. */
+    enum rc rc = config.appendonly ? journal_check_keys(io, node.dir, &why) : RC_NOTFOUND;
+    if (rc == RC_NOTFOUND) why.len = 0;
+    bool ok = rc == RC_NOTFOUND ? import_can_decrypt(io, &why) : rc == RC_OK;
+    if (!ok)
+        log_warning("start",
+                    "cannot read the data: %.*s{reason}. Nothing was changed. Start with "
+                    "the encryption-key-file that it was written with",
+                    (int)why.len, (const char *)why.data);
+    buf_free(&why);
+    return ok;
 }
 
 static bool init(void)

@@ -32,6 +32,8 @@ void load_pause(struct worker *w, uint64_t keys);
 /* Returns true if the configuration asks for the WAL. It can be false with the WAL on, because
  * `appendonly no` in a file is overridden when save points are set. */
 bool log_is_wanted(void);
+/* Returns false, after logging why, if the key of the WAL or the dump is missing. It only reads. */
+MUST_CHECK bool load_check_keys(struct io *io);
 
 /* Returns the load's progress in bytes, for INFO. Validation counts as the first half and replay
  * as the second. */

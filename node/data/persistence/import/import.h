@@ -11,6 +11,8 @@
 
 /* ---- The startup code in node/data/persistence/load.c calls these functions. */
 
+/* Returns false, with the reason, if the key of the file that would be imported is missing. */
+MUST_CHECK bool import_can_decrypt(struct io *io, struct buf *why);
 /* Discards the WAL if it holds an interrupted import. The main thread calls it after validation
  * and before replay. */
 void import_drop_part(struct io *io, bool had_wal);

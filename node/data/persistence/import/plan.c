@@ -208,6 +208,20 @@ static enum rc choose(struct io *io, const struct there *t, struct names *n, str
     return rc;
 }
 
+bool import_can_decrypt(struct io *io, struct buf *why)
+{
+    struct there t;
+    struct import_file f;
+    look_for(&t);
+    bool has_log = log_is_wanted() && (t.manifest[0] != 0 || t.single[0] != 0);
+    if (has_log || t.dump[0] == 0 || import__open(&f, io, t.dump, why) != RC_OK) return true;
+    /* With a cipher the key is there, and the import reports the damage. */
+    bool can = !f.dump.encrypted || rdb_need(&f.in, 1) || f.dump.cipher != NULL;
+    if (!can) buf_addf(why, "%s: %s", t.dump, f.in.bad);
+    import__close(&f);
+    return can;
+}
+
 uint64_t import__bytes(void)
 {
     uint64_t bytes = import__plan.keys.to;

@@ -97,9 +97,6 @@ def test_a_dump_without_a_log(tmp_path, keys):
         assert node.process.wait(60) == 0
     assert not files_with(data, SECRET)
     (tmp_path / "other").write_text(secrets.token_hex(32))
-    with pytest.raises(StartFailed, match="Raft log.*of another key: add it to encryption-key-file"):
-        start_moon(folder=str(data), args=args(tmp_path / "other"))
-    shutil.rmtree(data / "raft")
     with pytest.raises(StartFailed, match="dump.rdb.*encrypted with a key that encryption-key-file does not hold"):
         start_moon(folder=str(data), args=args(tmp_path / "other"))
 
@@ -186,6 +183,25 @@ def test_the_first_encrypted_files_are_read(tmp_path):
             assert c.call("HGETALL", "h") == [b"f", b"v"] and c.call("MGET", "x", "y") == [b"1", b"2"]
 
 
+@pytest.mark.parametrize("part, log", [("log", "yes"), ("dump.rdb", "no")])
+def test_a_start_with_a_wrong_key_changes_nothing(part, log, tmp_path, keys):
+    """Up to 0.3.0, an encrypted single node had a plain Raft log."""
+    def files():
+        return {path: path.read_bytes() for path in data.rglob("*") if path.is_file() and path.name != "stderr.log"}
+
+    fixture, data = os.path.join(ROOT, "tests", "fixtures", "journal-v3"), tmp_path / "data"
+    data.mkdir()
+    with start_moon(folder=str(data), args=["--save", ""]):
+        subprocess.run(["cp", "-r", f"{fixture}/{part}", data], check=True)
+    before = files()
+    for given in (args(keys), []):
+        with pytest.raises(StartFailed, match="encrypted with a key that encryption-key-file does not hold"):
+            start_moon(folder=str(data), appendonly=log, args=given)
+        assert files() == before
+    with start_moon(folder=str(data), appendonly=log, args=args(f"{fixture}/keys", "--save", "")) as node, node.client() as c:
+        assert c.call("DBSIZE") == 43
+
+
 def test_refusals(tmp_path, keys):
     data = tmp_path / "data"
     data.mkdir()
@@ -200,7 +216,6 @@ def test_refusals(tmp_path, keys):
                        (args(tmp_path / "none"), "cannot read .*none: No such file"), (args(tmp_path / "short"), "short, line 1: a key has 64 hex digits"),
                        (args(tmp_path / "long"), "long is no file of keys"), (args(keys), "holds no key"), (["--encryption-at-rest", "aes-256-gcm"], "needs encryption-key-file"),
                        (args("keys"), "the path must begin with /")):
-        shutil.rmtree(data / "raft", ignore_errors=True)  # Otherwise the Raft log would be the first to miss its key.
         with pytest.raises(StartFailed, match=why):
             start_moon(**options, args=given)
     assert os.path.exists(MOONCTL)
