@@ -37,6 +37,7 @@ struct creating {
     bool has_stand_in;
     bool takes_any_primary; /* A primary in doubt makes the backup partial, instead of a retry. */
     bool is_in_doubt;       /* A primary lacks its lease, or could not commit its last writes. */
+    char uncommitted[sizeof((struct member *)NULL)->address]; /* The latter's address. */
     /* The address of a member whose WAL an earlier attempt could not read, or an empty text. */
     char *damaged;
     bool turns; /* This attempt has met the first damage, and the next one can avoid it. */
@@ -271,14 +272,16 @@ static void describe_moment(struct creating *c)
 
 /* A primary without its lease may have been replaced, or may have started on an old disk. One that
  * has it may still be cut off, and its successor would lack the writes that are not committed. */
-static bool primaries_serve(const struct creating *c, const struct stand_in *stand_ins)
+static bool primaries_serve(struct creating *c, const struct stand_in *stand_ins)
 {
     double until_s = cli_now_s() + COMMIT_S;
     for (size_t i = 0; i < c->sources.count; i++) {
         const struct source *s = &c->sources.all[i];
         if (!s->stands_in && s->led_us != INT64_MAX) return false;
         if (s->office == 0 || stand_ins[i].has_all || c->options->only.member != NULL) continue;
-        if (!source_await_commit(s, until_s)) return false;
+        if (source_await_commit(s, until_s)) continue;
+        if (!cli_interrupted) memcpy(c->uncommitted, s->member->address, sizeof c->uncommitted);
+        return false;
     }
     return true;
 }
@@ -651,6 +654,21 @@ static enum cli_exit attempt(struct creating *c, bool *again_out)
     return code;
 }
 
+#define UNCOMMITTED "%s cannot commit its last writes: its group lacks replicas, or is failing over"
+
+static enum cli_exit report_partial(const struct creating *c)
+{
+    return cli_fail(
+        CLI_UNHEALTHY,
+        "It is restored only if it is named. Make another when `moonctl health` passes.",
+        "backup: it is partial: %s",
+        c->lost_slots > 0 ? store_path("it lacks %u slots", c->lost_slots).text
+        : c->has_stand_in ? "a replica stood in for its primary"
+        : c->uncommitted[0] != 0
+            ? store_path(UNCOMMITTED, c->uncommitted).text
+            : "a primary does not serve, and may differ from its group in the last writes");
+}
+
 enum cli_exit backup_create(struct repository *r, struct peer *node, const struct create_options *o)
 {
     uint64_t token = o->token;
@@ -688,15 +706,11 @@ enum cli_exit backup_create(struct repository *r, struct peer *node, const struc
         buf_free(&c.file);
         file_check_free(&c.check);
         if (!again && code == CLI_OK && (c.lost_slots > 0 || c.has_stand_in || c.is_in_doubt))
-            return cli_fail(
-                CLI_UNHEALTHY,
-                "It is restored only if it is named. Make another when `moonctl health` passes.",
-                "backup: it is partial: %s",
-                c.lost_slots > 0 ? store_path("it lacks %u slots", c.lost_slots).text
-                : c.has_stand_in
-                    ? "a replica stood in for its primary"
-                    : "a primary does not serve, and may differ from its group in the last writes");
+            return report_partial(&c);
         if (!again) return code;
+        if (i + 1 == TRIES && c.uncommitted[0] != 0)
+            return cli_fail(CLI_REFUSED, "Try again when `moonctl health` passes.",
+                            "backup: not made: " UNCOMMITTED, c.uncommitted);
     }
     return cli_fail(CLI_REFUSED, "Try again when `moonctl health` passes.",
                     "backup: not made: at each of %u tries, slots or roles changed, a primary did "

@@ -249,12 +249,13 @@ static bool has_committed(const struct source *s, const struct resp_value *commi
 
 bool source_await_commit(const struct source *s, double until_s)
 {
-    for (;; cli_sleep(0.01)) {
+    for (uint32_t pause_ms = 10;; pause_ms *= pause_ms < 200 ? 2 : 1) {
         const struct resp_value *state = PEER_TRY(s->member->peer, "BACKUP.STATE", SINCE_NOW);
         if (state->type != RESP_MAP || fields_get(state, "office")->integer != s->office)
             return false;
         if (has_committed(s, fields_get(state, "committed"))) return true;
         if (cli_now_s() > until_s || cli_interrupted) return false;
+        cli_sleep(pause_ms / 1000.0);
     }
 }
 

@@ -407,6 +407,22 @@ def test_a_backup_holds_no_write_that_its_group_may_drop(is_replaced, tmp_path):
             assert made.returncode == 0 and value_at(tmp_path / "b", target) == kept, made.stderr
 
 
+@pytest.mark.parametrize("verb, expected", [("run", 5), pytest.param("create", 10, marks=pytest.mark.full)])
+def test_a_backup_names_the_primary_that_cannot_commit(verb, expected, tmp_path):
+    """The lost replica may still be promoted, and would lack the write."""
+    with start_cluster(2, 0, args=["--appendonly", "yes"]) as cluster:
+        primary = cluster.nodes[1]
+        replica = cluster.add(primary, args=["--appendonly", "yes"])
+        cluster.settle()
+        set_mode([primary, replica], "sync", "MIN-IN-SYNC", 2)
+        soon(lambda: not primary.error("SET", "a", "acknowledged"))
+        with primary.client() as writer:
+            replica.kill()
+            writer.send(encode(["SET", "a", "in flight"]))
+            code, _, err = ctl("backup", verb, tmp_path, "-p", primary.port)
+        assert code == expected and f"{primary.port} cannot commit its last writes" in err, err
+
+
 def test_a_shard_without_writes_does_not_shorten_a_backup(tmp_path):
     options = {"shards": 2, "folder": str(tmp_path), **OPTIONS}
     with start_moon(**options) as node:
