@@ -533,12 +533,11 @@ enum rc store_open(struct store *s, struct io *io, const char *dir, const struct
 {
     enum rc rc = open_once(s, io, dir, ids, segment_bytes, load);
     if (rc != RC_OK) return rc;
-    struct store_ids now = s->ids;
     if ((load->forms & ~(cipher_writes() ? FORM_SEALED : FORM_PLAIN)) == 0) return RC_OK;
     if (!store__rewrite_files(s)) return RC_IO;
     store_abandon(s);
     store_load_free(load);
-    return open_once(s, io, dir, &now, segment_bytes, load);
+    return open_once(s, io, dir, ids, segment_bytes, load);
 }
 
 void store_load_free(struct store_load *load)

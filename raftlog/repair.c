@@ -72,13 +72,12 @@ static COLD enum rc write_rest(const struct store *old, const struct store_load 
 {
     struct store s;
     struct store_load none;
-    struct store_ids ids = old->ids;
     uint64_t base = load->has_snapshot ? load->snapshot.index : 0;
     uint64_t skipped = base - load->base_index;
     struct store_op vote = {.kind = OP_META, .term = old->meta.term, .vote = old->meta.vote};
     struct store_op install = {.kind = OP_SNAPSHOT, .snapshot = load->snapshot, .install = true};
     struct store_op append = {.kind = OP_APPEND, .index = base + 1};
-    enum rc rc = store_open(&s, old->io, old->dir, &ids, RAFT_SEGMENT_BYTES, &none);
+    enum rc rc = store_open(&s, old->io, old->dir, &old->ids, RAFT_SEGMENT_BYTES, &none);
     store_load_free(&none);
     if (rc == RC_OK) store_submit(&s, &vote);
     if (rc == RC_OK && load->has_snapshot) store_submit(&s, &install);

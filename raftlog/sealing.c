@@ -1,6 +1,7 @@
 /* raftlog/sealing.c: encryption at rest, because entries hold the cluster's secret, password
- * hashes and the credentials of jobs. An entry can stay for years, so startup rewrites every file that is not encrypted the way
- * new files are. Nothing is then left in plain text or under an old key. These functions block. */
+ * hashes and the credentials of jobs. An entry can stay for years, so startup rewrites every file
+ * that is not encrypted the way new files are. Nothing is then left in plain text or under an old
+ * key. These functions block. */
 #include "raftlog/store_priv.h"
 
 #include <errno.h>
@@ -28,9 +29,7 @@ const char *rl_unseal(struct bytes *text, struct buf *room)
     room->len = 0;
     enum rc rc = text->len > 0 ? cipher_unseal(room, *text) : RC_OK;
     *text = buf_bytes(room);
-    return rc == RC_OK         ? NULL
-           : rc == RC_NOTFOUND ? "of another key: add it to encryption-key-file"
-                               : "it cannot be decrypted";
+    return rc == RC_OK ? NULL : cipher_failure(rc);
 }
 
 uint8_t rl_form_of(bool is_sealed, struct bytes text)

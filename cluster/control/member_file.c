@@ -47,8 +47,7 @@ static enum rc parse_sealed(struct bytes sealed, struct member *out, struct buf 
     if (rc == RC_OK)
         rc = topology_restore(buf_bytes(&plain), &out->topology, why);
     else
-        buf_addf(why, rc == RC_NOTFOUND ? "of another key: add it to encryption-key-file"
-                                        : "it cannot be decrypted");
+        buf_addf(why, "%s", cipher_failure(rc));
     buf_free(&plain);
     return rc == RC_NOTFOUND ? RC_INVALID : rc;
 }

@@ -216,3 +216,10 @@ enum rc cipher_unseal(struct buf *out, struct bytes sealed)
     if (rc == RC_OK) out->len += text.len;
     return rc;
 }
+
+const char *cipher_failure(enum rc rc)
+{
+    /* raftlog/load.c tells a missing key from damage by the words "of another". */
+    return rc == RC_NOTFOUND ? "of another key: add it to encryption-key-file"
+                             : "it cannot be decrypted";
+}

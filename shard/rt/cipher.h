@@ -44,6 +44,7 @@ void cipher_free(struct cipher *c); /* NULL is allowed. */
  * cipher_seal() returns false if memory runs out. Decryption fails as cipher_decrypt() does. */
 MUST_CHECK bool cipher_seal(struct buf *out, struct bytes text);
 MUST_CHECK enum rc cipher_unseal(struct buf *out, struct bytes sealed);
+const char *cipher_failure(enum rc rc); /* Says why the text of a file was not decrypted. */
 
 #define CIPHER_HMAC_BYTES 32u
 void cipher_hmac(struct bytes key, struct bytes text,
