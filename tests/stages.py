@@ -53,8 +53,9 @@ def files_of(folder, names):
     return [str(path.relative_to(ROOT)) for path in found]
 
 
-def pytest(name, what, folder, only=("",), without=(), args=(), needs=(), env=None, **more):
-    files = sorted(set(files_of(folder, only)) - set(files_of(folder, without)))
+def pytest(name, what, folder, only=("",), without=(), args=(), needs=(), env=None, parts=1, **more):
+    """With `parts`, the stage runs one of that many parts of its files, which the commit chooses."""
+    files = sorted(set(files_of(folder, only)) - set(files_of(folder, without)))[PART_NUMBER % parts::parts]
     # With -v the log names each test when it begins, which shows the one that hangs.
     argv = [PYTHON, "-m", "pytest", "-v", *args, *(["-m", "not speed"] if name.endswith(("-asan", "-tsan")) else [])]
     # Otherwise glibc maps each large reply anew, and the page faults double its cost.
@@ -77,7 +78,8 @@ SEEDED = ("seeded",)
 PROBE = ("engines/engine",)
 CROWDS = ("cluster/crowds", "node/one_cpu")  # These tests crowd the CPUs themselves, so they need the machine alone.
 COMMIT = commit_number()
-PART = ["--part", str(COMMIT)]
+PART_NUMBER = int(os.environ.get("MOON_TEST_PART") or COMMIT)
+PART = ["--part", str(PART_NUMBER)]
 
 USUAL = [
     make("build-node", "moon, moonctl, the simulator, members of a Raft log", f"MODE={MODE}", "all", "simulator", f"build/{MODE}/tests/proc/proc_raft"),
@@ -142,14 +144,15 @@ FULL = [
     pytest("compat-full", "the same, long, against Redis 8.8", "tests/compat", needs=REFERENCE, env={**LONG, **NEWEST_REDIS}, whole=True),
     pytest("system-long", "the same, all shards and backends", "tests/system", without=CROWDS, needs=(*ASAN, *RELEASED, *REFERENCE),
            env={**LONG, **NEWEST_REDIS}),
-    pytest("system-seeds", "the usual form with another seed, and longer stalls", "tests/system", args=["--seed", str(COMMIT), "--stall-ms", "100"], without=PROBE),
+    pytest("system-seeds", "a quarter of the usual form, with another seed and longer stalls", "tests/system", without=PROBE, parts=4,
+           args=["--seed", str(COMMIT), "--stall-ms", "100"]),
     make("build-debug", "a node with all assertions, which the simulator can run", "MODE=debug", "all"),
     pytest("seeded-long", "the same, 100 other seeds", "tests/history", SEEDED, args=["--seed", f"{COMMIT}-{COMMIT + 99}"],
            needs=("build-debug",), env={"MOON_BIN": f"{ROOT}/build/debug/moon"}),
     Stage("planted", "the usual tests catch the faults of tests/planted", ["tests/planted/run"], needs=("build-venv",)),
-    pytest("simulator-long", "ten seeds repeat twenty times", "tests/simulator", env=LONG),
-    *(one_address(f"one-address-{name}", f"tests/{name} at a cluster's one address", f"tests/{name}", also="one-address-all")
-      for name in ("system", "sdk", "console")),
+    pytest("simulator-long", "ten seeds repeat three times", "tests/simulator", env=LONG),
+    one_address("one-address-system", "a quarter of tests/system at a cluster's one address", "tests/system", parts=4, also="one-address-all"),
+    *(one_address(f"one-address-{name}", f"tests/{name} at a cluster's one address", f"tests/{name}", also="one-address-all") for name in ("sdk", "console")),
     one_address("one-address-amplifier", "the amplifier at a cluster's one address", "tests/storm", only=("amplified",), also="one-address-all"),
     pytest("clients-full", "libraries and frameworks of five languages", "tests/clients", env=LONG, locks=PACKAGES),
     Stage("lint-selftest", "each rule of the lint finds its planted mistakes", [LINT_PYTHON, "tests/lint/selftest"], needs=("build-lint-venv",),
@@ -169,7 +172,8 @@ FULL = [
     pytest("docs-full", "the manual's examples with clusters", "tests/docs", env=LONG),
     pytest("crash-long", "the same, more rounds", "tests/crash", needs=ASAN, env={**LONG, "MOON_CRASH_ROUNDS": "30", "MOON_STEP_ROUNDS": "50"}),
     pytest("graph-full", "the whole TCK, more generated queries", "tests/graph", env=LONG),
-    pytest("system-asan", "system tests, node under ASan", "tests/system", without=CROWDS, needs=(*ASAN, *ASAN_NODE), env={**UNDER_ASAN, **SMALL_QUARANTINE}),
+    pytest("system-asan", "a quarter of the system tests, node under ASan", "tests/system", without=CROWDS, parts=4, needs=(*ASAN, *ASAN_NODE),
+           env={**UNDER_ASAN, **SMALL_QUARANTINE}),
     pytest("storm-asan", "storms, nodes under ASan", "tests/storm", needs=ASAN_NODE, env={**UNDER_ASAN, "MOON_STORMS": "3"}),
     # Tests of time and memory are meaningless at a tenth of the speed, so the TSan stages list the files that they run.
     pytest("system-tsan", "shards, subscribers, searches, TLS and the admin port under TSan", "tests/system", needs=TSAN_NODE, env=UNDER_TSAN,

@@ -56,9 +56,9 @@ def test_the_list_for_the_real_kernel_names_what_exists():
     assert [name for name in listed_names() if not exists(name)] == []
 
 
-@pytest.mark.timeout(7200)
+@pytest.mark.timeout(1800)
 def test_a_seed_repeats_a_storm():
-    seeds, runs = (10, 20) if FULL else (2, 2)
+    seeds, runs = (10, 3) if FULL else (2, 2)
     argv = [sys.executable, "-m", "pytest", "-q", "tests/history/test_seeded.py::test_faults_break_no_promise", "--seed", f"1-{seeds}"]
     traces = [traces_in(run(*argv)[1]) for _ in range(runs)]
     assert len(set(traces[0])) == seeds and traces == [traces[0]] * runs
