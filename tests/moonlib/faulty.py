@@ -56,8 +56,8 @@ def fixture_library(tmp_path_factory):
     return build_library("faulty_disk", tmp_path_factory.mktemp("faulty"))
 
 
-# The usual run uses the backend that a node chooses by itself.
-@pytest.fixture(name="faulty", params=["auto", "epoll"] if FULL else ["auto"])
+# The usual run uses the backend that a node chooses by itself. TSan does not see that a ring orders the threads of faulty_ring.c.
+@pytest.fixture(name="faulty", params=["epoll"] if "TSAN_OPTIONS" in os.environ else ["auto", "epoll"] if FULL else ["auto"])
 def fixture_faulty(request, library, tmp_path, monkeypatch):
     made = []
 
