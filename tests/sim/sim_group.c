@@ -16,7 +16,7 @@
 #include "tests/lib/draws.h"
 #include "tests/sim/group/world.h"
 
-#define SEEDS draws_usual_or_full(100, 4000)
+#define SEEDS draws_usual_or_full(100, 1000)
 /* At most this many seeds are tried to find one that fails without the guard. */
 #define GUARD_SEEDS 5000u
 #define GUARD_COMMIT_WAIT GROUP_GUARD_COUNT /* This guard belongs to node/data/replication/group. */

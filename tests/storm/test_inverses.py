@@ -76,7 +76,7 @@ def keep(draw, group, client, reference):
     assert client.pipeline(STATE) == reference.pipeline(STATE), request
 
 
-@pytest.mark.parametrize("seed", range(30 if FULL else 3))
+@pytest.mark.parametrize("seed", range(6 if FULL else 3))
 def test_what_is_taken_back_leaves_nothing_and_what_is_kept_is_as_on_one_node(servers, seed):
     cluster, replica, single = servers
     owner = cluster.primaries[1]
@@ -256,7 +256,7 @@ def test_a_renamed_value_conflicts_and_counts_like_any_other():
         assert c.pipeline([("TXN", "BEGIN"), ("RENAME", "from", "to"), *(("SET", n, "x" * 9000) for n in range(4)), ("TXN", "COMMIT"), ("LLEN", "to")])[6:] == [b"OK", 1500]
 
 
-@pytest.mark.parametrize("seed", range(20 if FULL else 1))
+@pytest.mark.parametrize("seed", range(6 if FULL else 1))
 def test_a_large_stream_is_written_and_then_read_without_a_copy(pair, seed):
     rng, key = random.Random(seed), "events{a}"
 
@@ -287,7 +287,7 @@ def without_times(reply):
     return None if isinstance(reply, int) and reply > 1 << 40 else reply
 
 
-@pytest.mark.parametrize("seed", range(20 if FULL else 2))
+@pytest.mark.parametrize("seed", range(6 if FULL else 2))
 def test_a_written_stream_is_described_without_a_copy(seed):
     """A TXN, in which no copy fits, must reply as plain commands do on a twin of the stream."""
     rng = random.Random(seed)

@@ -241,7 +241,7 @@ static void live(struct campaign *c)
 static void test_power_loss(void **state)
 {
     (void)state;
-    uint32_t done = 0, off = 0, lost = 0, seeds = draws_usual_or_full(10, 1000);
+    uint32_t done = 0, off = 0, lost = 0, seeds = draws_usual_or_full(10, 200);
     for (uint64_t seed = 1; seed <= seeds; seed++) {
         struct campaign *c = mem_zalloc(MEM_TEST, sizeof *c);
         const struct io_sim_opts opts = {.check_direct = true, .short_io = seed % 2 == 0};

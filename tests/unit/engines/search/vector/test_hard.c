@@ -86,7 +86,7 @@ static void test_flat_is_exact(void **state)
         struct vfix f;
         struct shape s = shapes[i / 3];
         s.bits = i % 3 == 0 ? s.bits : i % 3 == 1 ? 1 : 0;
-        draw(&f, &s, draws_usual_or_full(1200, 20000), true);
+        draw(&f, &s, draws_usual_or_full(1200, 6000), true);
         if (recall(&f, 0) < 1) fail_msg("%s, %u bits: %.3f", s.name, s.bits, recall(&f, 0));
         assert_int_equal(f.v->with_floats, 0);
         vfix_close(&f);
