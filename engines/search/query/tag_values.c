@@ -3,8 +3,18 @@
 #include "engines/search/index/room.h"
 #include "engines/search/index/stand_ins.h"
 #include "engines/search/question.h"
+#include "shard/base/memory/account.h"
+#include "shard/base/memory/budget.h"
 
 #define TAGS_AT_ONCE 256u /* This many tags are listed between two reads of the clock. */
+
+/* Reserves a whole list at once, because growing a large buffer later would copy it without a pause.
+ * A crowd is admitted before any of its lists exists, so even a short one must ask. */
+static bool reserve_list(struct buf *out, size_t bytes)
+{
+    return (bytes <= SMALL_OUTPUT_BYTES || account_takes_work(account_payer(), bytes)) &&
+           buf_try_room(out, bytes);
+}
 
 /* ---- On each shard */
 
@@ -42,10 +52,11 @@ static bool list_some(struct engine_state *e, const struct asked *q, struct list
     if (!search_build(e, ix, l->until) || !stand_ins_expire(ix, l->until)) return true;
     if (room_refuses_answer(ix, l->out)) return false;
     const struct tags *tags = ix->stores[f - ix->def->fields].tags;
-    /* Reserve the whole answer now: growing a large buffer later would copy it without a pause. */
-    if (l->listed == 0)
-        (void)buf_room(l->out,
-                       (tags_name_bytes(tags) + tags_count(tags) * sizeof(uint64_t)) * 9 / 8);
+    size_t bytes = (tags_name_bytes(tags) + tags_count(tags) * sizeof(uint64_t)) * 9 / 8;
+    if (l->listed == 0 && !reserve_list(l->out, bytes)) {
+        answer_error(l->out, ERR_BUDGET);
+        return false;
+    }
     l->has_more = false;
     tags_each(tags, buf_bytes(&l->from), list_tag, l);
     return l->has_more;
@@ -97,6 +108,7 @@ struct merging {
     struct arena arena;
     struct kept_answers parts;
     struct buf wire;
+    size_t wire_bytes; /* An upper bound for the tags that were counted. */
     uint8_t proto;
 };
 
@@ -110,6 +122,11 @@ static void sift_down(struct source *heap, uint32_t count, uint32_t at)
         heap[at] = heap[kid];
         heap[kid] = parent;
     }
+}
+
+static size_t bulk_frame_bytes(size_t len)
+{
+    return len < 100 ? sizeof "$99\r\n\r\n" - 1 : sizeof "$4294967295\r\n\r\n" - 1;
 }
 
 /* Returns the number of different tags, and writes them unless `r` is NULL. */
@@ -131,10 +148,8 @@ static int64_t merge_parts(struct merging *m, struct reply *r)
         bool is_new = tags == 0 || !bytes_equal(heap->tag, last);
         last = heap->tag;
         tags += is_new;
-        if (is_new && r != NULL) {
-            paced_room(r->out, last.len + ITEM_ROOM);
-            reply_bulk(r, last);
-        }
+        if (is_new && r == NULL) m->wire_bytes += last.len + bulk_frame_bytes(last.len);
+        if (is_new && r != NULL) reply_bulk(r, last);
         if (heap->rest.at < heap->rest.end)
             heap->tag = read_bytes(&heap->rest);
         else
@@ -149,7 +164,12 @@ static void write_merged(void *merging)
 {
     struct merging *m = merging;
     struct reply r = {.out = &m->wire, .proto = m->proto};
-    reply_set(&r, merge_parts(m, NULL));
+    int64_t tags = merge_parts(m, NULL);
+    if (!reserve_list(&m->wire, m->wire_bytes + 2 * ITEM_ROOM)) {
+        reply_error(&r, ERR_BUDGET);
+        return;
+    }
+    reply_set(&r, tags);
     (void)merge_parts(m, &r);
 }
 
