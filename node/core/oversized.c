@@ -13,8 +13,6 @@
 #define SLACK_BYTES (8u << 20)
 #define LEAST_SLACK_BYTES (64u << 10)
 #define HEADER_BYTES_MAX 24u
-#define ERR_TOO_LARGE                                                                              \
-    "OOM the request is too large for the memory that the node has left. Send less at once"
 
 void (*oversized_bind)(struct conn *c);
 
@@ -104,7 +102,7 @@ void oversized_check(struct conn *c, size_t more)
     size_t bytes = known_bytes(c);
     if (fits && bytes <= c->in.cap && c->parser.args_seen < MANY_ARGUMENTS) return;
     if (fits && bytes > c->in.cap && !memory_wait_admits(c, bytes - c->in.cap)) return;
-    const char *error = !fits ? ERR_ACCOUNT : !fits_process(c, more) ? ERR_TOO_LARGE : NULL;
+    const char *error = !fits ? ERR_ACCOUNT : !fits_process(c, more) ? ERR_REQUEST_TOO_LARGE : NULL;
     if (error == NULL) return;
     if (has_reply(c))
         refuse(c, error);

@@ -19,4 +19,7 @@ void oversized_check(struct conn *c, size_t more);
 /* Drops what c->in has of the refused request, and clears CONN_SKIPS at its end. */
 void oversized_skip(struct conn *c);
 
+#define ERR_REQUEST_TOO_LARGE                                                                      \
+    "OOM the request is too large for the memory that the node has left. Send less at once"
+
 #endif

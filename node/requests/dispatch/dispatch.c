@@ -7,6 +7,7 @@
 
 #include "node/core/cluster_hooks.h"
 #include "node/core/memory_wait.h"
+#include "node/core/oversized.h"
 #include "node/operator/config/config.h"
 #include "node/requests/dispatch/admit.h"
 #include "node/requests/dispatch/block.h"
@@ -15,6 +16,7 @@
 #include "node/requests/dispatch/dispatch_priv.h"
 #include "node/requests/dispatch/recess.h"
 #include "shard/base/memory/account.h"
+#include "shard/base/memory/veto.h"
 #include "shard/base/planted.h"
 #include "shard/exec/links.h"
 #include "shard/exec/meter.h"
@@ -379,6 +381,33 @@ static void admit_and_place(struct worker *w, struct conn *c, struct request *rq
         note_refused_step(c, rq->spec);
 }
 
+#define TXN_COPIES 3u   /* The value, its effect, and the command. */
+#define QUERY_COPIES 8u /* It is parsed, encoded, sent to the shards, and kept for the slow log. */
+
+/* Returns how often the request's arguments may be copied in ways that cannot fail. Other data commands
+ * and MULTI can be refused their copies, and a peer's own node has admitted its request. */
+static size_t copies_of(const struct conn *c, const struct cmd_spec *spec)
+{
+    if (spec == NULL || (c->flags & (CONN_MULTI | CONN_PEER))) return 0;
+    if (ask_is_query(spec)) return QUERY_COPIES;
+    if ((c->flags & CONN_TXN) && (spec->flags & MAY_WRITE)) return TXN_COPIES;
+    return spec->spread == SPREAD_CONN;
+}
+
+/* There was room for a copy when the request began to arrive, but others may have taken it since. */
+COLD static void admit_large(struct worker *w, struct conn *c, struct request *rq)
+{
+    size_t bytes = copies_of(c, rq->spec) * rq->wire_bytes;
+    if (bytes > 0 && !veto_keep_room(bytes)) {
+        FOR_MODULES(p, conn_refused)
+        p->conn_refused(c, rq->spec);
+        dispatch__reply_error(c, ERR_REQUEST_TOO_LARGE);
+        return;
+    }
+    admit_and_place(w, c, rq);
+    veto_drop_room(bytes);
+}
+
 /* True if the request may write now. Inside MULTI only EXEC does, and a TXN checks for itself. */
 static bool may_write(const struct conn *c, const struct cmd_spec *spec)
 {
@@ -468,7 +497,10 @@ __attribute__((noinline)) static void run_queued_conn(struct worker *w, struct q
         w->running = c;
         if (spec != NULL) c->last_spec = spec;
         uint64_t before = account_enter(c->unread.tenant);
-        admit_and_place(w, c, &q->rq);
+        if (likely(q->rq.wire_bytes < FREE_REQUEST_BYTES))
+            admit_and_place(w, c, &q->rq);
+        else
+            admit_large(w, c, &q->rq);
         (void)account_enter(before);
         if (unlikely(conn_is_postponed(c))) {
             c->commands--;

@@ -1,6 +1,7 @@
 /* Requests between workers: sending them, taking them into the batch, and publishing them at the
  * end of a loop iteration. A message carries a copy of its arguments, so the receiving thread
  * never reads the sender's buffers. */
+#include "node/core/oversized.h"
 #include "node/core/push.h"
 #include "node/requests/dispatch/block.h"
 #include "node/requests/dispatch/dispatch_priv.h"
@@ -78,6 +79,11 @@ void message__send_request(struct conn *c, const struct request *rq, uint32_t to
         return;
     }
     size_t bytes = message__args_bytes(rq->argv, rq->argc);
+    void *block = bytes > REQUEST_INLINE_MAX ? mem_try_alloc(MEM_REPLY, bytes) : NULL;
+    if (unlikely(bytes > REQUEST_INLINE_MAX && block == NULL)) {
+        (void)dispatch_refuse(c, rq, ERR_REQUEST_TOO_LARGE);
+        return;
+    }
     bool is_alone = c->pends_count == 0 || c->pends_shard == to;
     struct msg_request m = {.kind = MSG_REQUEST,
                             .db = rq->key.db,
@@ -90,9 +96,10 @@ void message__send_request(struct conn *c, const struct request *rq, uint32_t to
                             .slot = rq->key.slot,
                             .user = c->session.user,
                             .spec = rq->spec,
+                            .block = block,
+                            .block_bytes = block != NULL ? bytes : 0,
                             .ticket = receipt_ticket(c, rq->spec->flags)};
     if (is_alone) c->pends_shard = (uint8_t)to;
-    if (bytes > REQUEST_INLINE_MAX) m.block = mem_alloc(MEM_REPLY, m.block_bytes = bytes);
     uint8_t *args = message__send(c, to, &m, m.block == NULL ? bytes : 0);
     message__write_args(m.block == NULL ? args : m.block, rq->argv, rq->argc);
 }

@@ -118,7 +118,7 @@ static_assert(CREDIT_BYTES < VETO__LARGE_BYTES, "every large block is judged");
 _Thread_local size_t veto__credit;
 static _Thread_local uint32_t exemptions;
 static _Thread_local bool takes_turns;
-static _Thread_local size_t turn_bytes, claim;
+static _Thread_local size_t turn_bytes, claim, kept_room;
 static _Atomic size_t all_claims;
 
 /* These are not inlined, for the same reason as veto_end(). */
@@ -149,9 +149,27 @@ static bool claim_block(size_t bytes)
 {
     if (bytes > PTRDIFF_MAX / 2 || !headroom_fits_pages(bytes)) return false;
     claim = bytes;
-    if (headroom_fits_pages(bytes + atomic_fetch_add(&all_claims, bytes))) return true;
+    if (headroom_fits_pages(bytes + atomic_fetch_add(&all_claims, bytes) - kept_room)) return true;
     veto__drop_claim();
     return false;
+}
+
+bool veto_keep_room(size_t bytes)
+{
+    if (!claim_block(bytes)) {
+        memory_budget.refusals++;
+        return false;
+    }
+    kept_room += bytes;
+    claim = 0;
+    return true;
+}
+
+void veto_drop_room(size_t bytes)
+{
+    assert(kept_room >= bytes);
+    kept_room -= bytes;
+    all_claims -= bytes;
 }
 
 void veto_begin_turn(void)

@@ -47,6 +47,11 @@ bool veto_refuses_scratch(size_t more);
  * that much in ways that cannot fail. */
 bool veto_would_grant(enum mem_tag tag, size_t bytes);
 
+/* The same for copies of a request: until veto_drop_room(), no other thread is granted that room for a
+ * large block. Returns false, and keeps nothing, if the process does not have it. */
+MUST_CHECK bool veto_keep_room(size_t bytes);
+void veto_drop_room(size_t bytes);
+
 /* A shard calls this between requests, at most once a millisecond. The process's limit refuses it small
  * blocks only when they have added up to a megabyte since then. */
 void veto_begin_turn(void);
