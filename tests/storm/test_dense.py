@@ -108,6 +108,7 @@ KINDS = {
                [("BITOP", "NOT", "to", "k"), ("LCS", "k", "k", "LEN"), ("GETEX", "k"), ("SET", "k", 1, "GET")]),
 }
 IN_SLICES = ["vectors", "short vectors", "documents", "many series", "graph", "graph of vectors"]  # Many of their requests are under way at once.
+MANY_KEYS = ["integer sets", "documents", "short documents", "many series", "keys"]  # These are small values, and none is named k.
 STEPS_MAX = {"integer sets": len(SMALL_SETS) // 50, "series": 100, "vectors": 100, "stream": 300, "digest": 30, "filter": 1}
 WATCHERS = [("TEMPORAL.RETAIN", "", 10 ** 9), ("FT.CREATE", "h", "SCHEMA", 1, "TAG"), ("FT.CREATE", "j", "ON", "JSON", "SCHEMA", "$..*", "AS", "n", "NUMERIC")]
 WAYS = {
@@ -129,10 +130,14 @@ def start_capped(*more, shards):
 
 
 def fill(tenant, client, kind, quota=QUOTA):
+    """The scripts that build a value get all the time that they need."""
+    threshold, = tenant.admin.call("CONFIG", "GET", "busy-reply-threshold").values()
+    tenant.admin.call("CONFIG", "SET", "busy-reply-threshold", int(HANG_SECONDS * 1000))
     for i in range(STEPS_MAX.get(kind, 10 ** 4)):
         assert not (reply := client.call_raw(*KINDS[kind][0](i))).startswith(b"-"), reply
         if (i < 100 or i % 10 == 0) and tenant.info()["bytes"] > quota * 0.7:
-            return
+            break
+    tenant.admin.call("CONFIG", "SET", "busy-reply-threshold", threshold)
 
 
 def send_and_drop(client, commands):
@@ -192,7 +197,7 @@ def test_nor_with_history_indexes_events_and_a_replica(kind):
 
 @pytest.mark.timeout(600)
 @pytest.mark.full
-@pytest.mark.parametrize("kind", [kind for kind in KINDS if kind not in ("integer sets", "keys", "short documents")])
+@pytest.mark.parametrize("kind", [kind for kind in KINDS if kind not in MANY_KEYS])
 def test_no_restore_of_a_dense_value_harms_a_node(kind):
     """The value comes from a node with more memory. Tenants with a small and a large quota restore it at once."""
     with start_process() as source:
