@@ -9,6 +9,7 @@
 #include "node/requests/dispatch/dispatch_priv.h"
 #include "shard/base/memory/account.h"
 #include "shard/base/memory/budget.h"
+#include "shard/base/memory/headroom.h"
 #include "shard/db/hidden.h"
 #include "shard/exec/engines.h"
 #include "shard/exec/running.h"
@@ -185,6 +186,13 @@ const struct worker_module questions_module = {.init = init,
                                                .cron = cancel_after_eof,
                                                .conn_closed = cancel_closed};
 
+/* Many queries of a workspace can be under way, each growing by too little to ask. They must not take the
+ * process up to its last sixty-fourth, where the neighbours' writes stop. */
+static bool crowds_out_neighbours(uint64_t tenant)
+{
+    return unlikely(account_all_are_full) && !account_has_room(tenant, 0) && headroom_is_spent();
+}
+
 static void slice_done(struct shard *s, void *ctx, uint64_t ticks, bool last)
 {
     assert(worker_is_held(node.workers[s->index]));
@@ -192,7 +200,8 @@ static void slice_done(struct shard *s, void *ctx, uint64_t ticks, bool last)
     if (!p->in_call) worker_answer_took(p->ask, ticks);
     p->in_call = false;
     struct buf *out = worker_answer_out(container_of(s, struct worker, shard), p->ask);
-    if (!work_memory_resize(&p->memory, out->len) || account_must_stop(p->memory.tenant, 0)) {
+    if (!work_memory_resize(&p->memory, out->len) || account_must_stop(p->memory.tenant, 0) ||
+        (!last && crowds_out_neighbours(p->memory.tenant))) {
         p->question->too_large = true;
         p->question->running.killed = true;
     }
