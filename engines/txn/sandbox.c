@@ -31,7 +31,8 @@ struct sandbox {
     /* Takes the statistics of helpers. It is indexed by command id, like shard.cmd_stats. */
     struct shard_cmd_stats *uncounted;
     uint32_t uncounted_count;
-    bool strayed; /* The command wrote a key that it did not name. */
+    const struct saved_args *renamed; /* The latest OP_RENAME that was kept. */
+    bool strayed;                     /* The command wrote a key that it did not name. */
 };
 
 struct command {
@@ -66,6 +67,7 @@ static void keep_effect(struct shard_tap *tap, const struct journal_head *head, 
     struct saved_args *effect = draft__save(b->draft, &k->overlay->effects, args, argc);
     effect->key = k;
     effect->opcode = head->opcode;
+    if (head->opcode == OP_RENAME) b->renamed = effect;
     k->overlay->log_bytes += effect->bytes + k->key.name.len + RECORD_OVERHEAD_BYTES;
     b->draft->written |= UINT64_C(1) << b->shard.index;
 }
@@ -513,7 +515,7 @@ static void finish_rename(struct txn_key *from, struct txn_key *to)
     from->kind = COPY_WHOLE;
     to->kind = COPY_PARTIAL;
     to->partial = moved;
-    to->partial.renamed = to->overlay->effects.last;
+    to->partial.renamed = to->overlay->engine->sandbox->renamed;
     to->partial.growth = (int64_t)value_bytes(draft__stored(from)) - to->bytes -
                          (replaced != NULL ? (int64_t)value_bytes(replaced) : 0);
 }

@@ -372,7 +372,7 @@ static bool rename_record(struct exec *x, const struct record *source, const str
     enum value_type now = record_type(source);
     struct change from = {.key = exec_key(x, x->argv[1])}, to = {.key = exec_key(x, x->argv[2])};
     bool by_names = rename_logs_names(x, source, &from.key, &to.key);
-    size_t names_bytes = 2 * (from.key.name.len + to.key.name.len + 64);
+    size_t names_bytes = 3 * (from.key.name.len + to.key.name.len + 64);
     if (!exec_afford_key_of(x, source, to.key.name) ||
         !exec_reserve(x, by_names ? names_bytes : renamed_log_bytes(x, source)))
         return false;

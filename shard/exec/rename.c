@@ -35,6 +35,9 @@ void rename_log_names(struct exec *x, const struct change *from, const struct ch
     exec_log(x, from, OP_RENAME, names, 2);
     if (to->key.slot != from->key.slot && !rename_is_drafted)
         exec_log(x, to, OP_RENAMED, names + 1, 2);
+    /* The mark may be that of a replaced key, which drafts, replicas and recovery delete first. */
+    if (to->e.record->flags & RECORD_BLESSED)
+        exec_log(x, to, OP_BLESS, (struct bytes[]){to->key.name, BYTES_LIT("SET")}, 2);
     exec_log_group_end(x);
 }
 
