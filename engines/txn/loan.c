@@ -85,7 +85,6 @@ void loan__end(struct txn_key *k)
     if (loan->string_len > 0) is_whole &= str_try_resize(&value, loan->string_len);
     veto_end_undo();
     assert(is_whole);
-    value->flags |= loan->head.flags & RECORD_BLESSED;
     memcpy(value->lru, loan->head.lru, sizeof value->lru);
     (void)db_stand_in(ks, &k->key, value);
     int64_t slack = (int64_t)value_bytes(value) - loan->bytes; /* A table may have been resized. */

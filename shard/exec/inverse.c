@@ -316,11 +316,13 @@ static void keep(struct inverse *v, enum opcode op, const struct bytes *args, ui
     buf_add(&v->notes, &end, sizeof end);
 }
 
-/* The first note restores the expiry, which an emptied key loses. */
+/* The first notes restore the expiry and the mark of BLESS, which an emptied key loses. */
 void inverse_begin(struct inverse *v, const struct db_key *key, const struct record *r)
 {
     *v = (struct inverse){.note = keep, .key = *key, .notes.tag = MEM_EXEC, .next = begun};
     inverse_of_expiry(v, r);
+    struct bytes verb = bytes_of(r != NULL && (r->flags & RECORD_BLESSED) ? "SET" : "CLEAR");
+    if (r != NULL) keep(v, OP_BLESS, &verb, 1);
     begun = v;
     value_trail = &trail;
 }

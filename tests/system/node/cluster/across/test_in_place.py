@@ -144,6 +144,15 @@ def test_a_kill_is_not_lost_when_the_attempt_fails():
             assert refusal.startswith("NOTBUSY") or b"killed by user" in client.read_raw()
 
 
+def test_a_large_value_that_an_undone_script_emptied_stays_blessed(nodes):
+    undos = total(nodes, "undos")
+    nodes[0].connection.pipeline([("RPUSH", A, *range(9000)), ("BLESS", "SET", A, "NO-EVICT")])
+    nodes[2].call("CONFIG", "SET", "txn-max-bytes", 100_000)
+    call = define(nodes[0], "EVAL", "empties", "redis.call('LTRIM', keys[1], 1, 0) redis.call('SET', args[1], string.rep('x', 200000))")
+    assert "too large" in nodes[0].error(*call, 1, A, C) and total(nodes, "undos") == undos + 1
+    assert (nodes[0].call("LLEN", A), nodes[0].call("BLESS", "GET", A)) == (9000, [b"NO-EVICT"])
+
+
 def test_no_reader_of_changes_sees_a_script_that_was_undone():
     script = """redis.call('SET', KEYS[1], 'undone') redis.call('RPUSH', KEYS[2], 'undone') redis.call('DEL', KEYS[3])
     redis.call('GET', KEYS[4]) redis.call('PFCOUNT', KEYS[5]) redis.call('GET', ARGV[1])"""
