@@ -46,10 +46,12 @@ void graph__run_copy(struct exec *x)
         return;
     exec_build_for(x, to.name);
     struct record *copy = value_try_copy(source, to.name);
-    if (copy == NULL)
+    if (copy == NULL) {
         exec_reply_nomem(x);
-    else if (exec_put_value(x, to, copy, NOTIFY_GENERIC, "copy_to"))
-        reply_ok(x->reply);
+        return;
+    }
+    copy->flags &= (uint8_t)~RECORD_BLESSED; /* As with COPY, the mark stays with the source. */
+    if (exec_put_value(x, to, copy, NOTIFY_GENERIC, "copy_to")) reply_ok(x->reply);
 }
 
 void graph__run_info(struct exec *x)

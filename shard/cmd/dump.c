@@ -195,13 +195,13 @@ static void put(struct exec *x, const struct restore *o, struct record *r)
 }
 
 /* An import that copies again would otherwise add every retained value to its history. The digests
- * of streams and of engines' values leave out some of their state. */
+ * of streams and of engines' values leave out some of their state, and no payload is blessed. */
 static bool is_there_already(struct exec *x, const struct db_key *key, const struct record *r)
 {
     const struct record *old = x->access & ACCESS_EXPIRED ? exec_peek(x, key) : NULL;
     if (old == NULL || record_is_engine(r) || record_type(r) == VALUE_STREAM) return false;
-    return !record_is_cold(old) && record_expire_ms(old) == record_expire_ms(r) &&
-           value_digest(old) == value_digest(r);
+    return !(old->flags & (RECORD_COLD | RECORD_BLESSED)) &&
+           record_expire_ms(old) == record_expire_ms(r) && value_digest(old) == value_digest(r);
 }
 
 static void run_restore(struct exec *x)

@@ -104,7 +104,14 @@ void translate_publish(struct buf *out, bool sharded, struct bytes channel, stru
     COMMAND(out, bytes_of(sharded ? "SPUBLISH" : "PUBLISH"), channel, message);
 }
 
-/* Adds a RESTORE. If `script` is not empty, that script runs it. */
+static bool add_blessing(struct buf *out, struct bytes key, struct bytes verb)
+{
+    COMMAND(out, TRY, WORD("BLESS"), verb, key, WORD("NO-EVICT"));
+    return true;
+}
+
+/* Adds a RESTORE. If `script` is not empty, that script runs it. An import's RESTORE clears the
+ * mark of BLESS, so that follows, unless the value is an engine's, which only Redis restores. */
 static bool add_restore(struct buf *out, struct bytes key, const struct record *r,
                         struct bytes script)
 {
@@ -120,21 +127,15 @@ static bool add_restore(struct buf *out, struct bytes key, const struct record *
     else if (ok)
         add_command(out, words, COUNT_OF(words), NULL, 0);
     buf_free(&payload);
-    return ok;
-}
-
-static bool add_blessing(struct buf *out, struct bytes key, struct bytes verb)
-{
-    COMMAND(out, TRY, WORD("BLESS"), verb, key, WORD("NO-EVICT"));
-    return true;
+    bool blesses = (r->flags & RECORD_BLESSED) && !record_is_engine(r);
+    return ok && (!blesses || add_blessing(out, key, WORD("SET")));
 }
 
 bool translate_value(struct buf *out, struct bytes key, const struct record *r)
 {
     if (record_is_engine(r))
         return !replication_opts.sends_modules || add_restore(out, key, r, WORD(NOT_MOON_SCRIPT));
-    return add_restore(out, key, r, WORD("")) &&
-           (!(r->flags & RECORD_BLESSED) || add_blessing(out, key, WORD("SET")));
+    return add_restore(out, key, r, WORD(""));
 }
 
 /* ---- Translating the effects on engines' values. */

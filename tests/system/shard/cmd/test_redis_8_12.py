@@ -131,6 +131,26 @@ def test_a_txn_sees_and_changes_blessings(c, count):
         c.call(*end)
 
 
+@pytest.mark.parametrize("verb", ["SET", "CLEAR"])
+def test_an_aborted_txn_leaves_the_blessing_of_a_large_value(c, verb):
+    c.pipeline([("RPUSH", "l", *range(9000)), ("BLESS", "CLEAR" if verb == "SET" else "SET", "l", "NO-EVICT")])
+    assert c.pipeline([("TXN", "BEGIN"), ("BLESS", verb, "l", "NO-EVICT"), ("LPOP", "l"), ("TXN", "ABORT")]) == [b"OK", 1, b"0", b"OK"]
+    assert is_blessed(c, "l") == (verb == "CLEAR")
+
+
+def test_the_copy_of_a_graph_is_not_blessed(c):
+    c.pipeline([("GRAPH.QUERY", "{g}1", "CREATE ()"), ("BLESS", "SET", "{g}1", "NO-EVICT"), ("GRAPH.COPY", "{g}1", "{g}2")])
+    assert [is_blessed(c, key) for key in ("{g}1", "{g}2")] == [True, False]
+
+
+def test_an_import_clears_the_blessing_of_a_key_whose_value_it_leaves_equal():
+    with start_moon(args=["--import-mode", "yes"]) as node:
+        c = node.client()
+        assert c.pipeline([("SET", "equal", 1), ("BLESS", "SET", "equal", "NO-EVICT"), ("CLIENT", "IMPORT-SOURCE", "ON")]) == [b"OK", 1, b"OK"]
+        c.call("RESTORE", "equal", 0, c.call("DUMP", "equal"), "REPLACE")
+        assert not is_blessed(c, "equal")
+
+
 @pytest.mark.parametrize("count", [(), ("COUNT", 7)])
 def test_bless_scan_finds_the_blessed_keys(c, count):
     c.pipeline([("SET", i, i) for i in range(300)] + [("BLESS", "SET", i, "NO-EVICT") for i in range(0, 300, 10)])

@@ -68,6 +68,27 @@ def test_replicas_of_moon_and_of_an_older_redis():
         assert {key: entry["value"] for key, entry in contents(to_redis).items()} == {key: entry["value"] for key, entry in contents(c).items()}
 
 
+def test_a_large_value_renamed_to_a_blessed_key_is_blessed_in_every_copy(tmp_path):
+    """Such a RENAME is logged without its value. Of the targets, some are on another shard after the restart."""
+    options, text = {"folder": tmp_path, "appendonly": "yes", "args": DEBUG}, "x" * 20_000
+    fills = {"graph": ("GRAPH.QUERY", "from", f"CREATE ({{text: '{text}'}})"), "txn": ("SET", "from", text), "txn and more": ("SET", "from", text),
+             **{f"text {i}": ("SET", "from", text) for i in range(4)}}
+    with start_moon(shards=1, **options) as primary, start_moon(shards=2, args=DEBUG) as replica:
+        c, r = primary.client(), replica.client()
+        follow(r, primary.port)
+        for key, fill in fills.items():
+            c.pipeline([fill, ("SET", key, 1), ("BLESS", "SET", key, "NO-EVICT")])
+            rename = [("RENAME", "from", key), *[("APPEND", key, "y"), ("RENAME", key, "on"), ("RENAME", "on", key)] * key.endswith("more")]
+            for words in [("TXN", "BEGIN"), *rename, ("TXN", "COMMIT")] if key.startswith("txn") else rename:
+                c.call(*words)
+        catch_up(c, r)
+        wanted = contents(c)
+        assert contents(r) == wanted
+        assert {key for key, entry in wanted.items() if "blessed" in entry} == {f"0/{key}" for key in fills}
+    with start_moon(shards=3, **options) as node:
+        assert contents(node.client()) == wanted
+
+
 @pytest.mark.parametrize("expired", [1, 300, 900])
 def test_a_replica_hides_the_members_that_its_primary_has_not_yet_deleted(expired):
     with start_moon(args=DEBUG) as primary, start_moon(shards=2) as replica:
@@ -147,6 +168,9 @@ def test_a_standby_gets_them_and_the_roles():
         soon(lambda: everything(second.nodes) == everything(first.nodes))
         write(c, "{b}streamed ")
         c.pipeline([("ACL", "SETROLE", "reader", "-set"), ("BLESS", "CLEAR", "{a}copied stream", "NO-EVICT")])
+        long = "k" * 50_000  # The stream sends this hash whole, rather than its name for each TTL.
+        c.pipeline([("HSETEX", long, "PXAT", LATER, "FIELDS", 1, 0, 0), ("BLESS", "SET", long, "NO-EVICT"),
+                    ("HSETEX", long, "KEEPTTL", "FIELDS", 100, *(word for i in range(100) for word in (i, 1)))])
         soon(lambda: everything(second.nodes) == everything(first.nodes))
         soon(lambda: set(c.call("ACL", "LIST")[:2]) <= set(second.nodes[1].call("ACL", "LIST")))
 
