@@ -574,8 +574,7 @@ static uint32_t run_fixed_seeds(void)
     become_large_and_small_again();
     for (uint32_t i = 0; i < runs; i++)
         run(sizes[i % COUNT_OF(sizes)], i + 1, true);
-    return runs + 3 + liveness_scenarios() +
-           liveness_seeds(1, draws_usual_or_full(12, 60), false) +
+    return runs + 3 + liveness_scenarios() + liveness_seeds(1, draws_usual_or_full(12, 60), false) +
            rollbacks_seeds(1, draws_usual_or_full(12, 60)) +
            /* In these two an observer meets the other history's entries, and its snapshot, first. */
            rollbacks_seeds(730, 1) + rollbacks_seeds(766, 1);
