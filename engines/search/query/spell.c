@@ -453,7 +453,7 @@ static void join_spell(struct call *c, void *arg, const struct bytes *parts, uin
 {
     struct spelling *s = arg;
     struct bytes part[ANSWER_PARTS_MAX];
-    if (!answers_failed(c, part, parts, count)) reply_wrong(c, s, part, count);
+    if (!is_abandoned(c) && !answers_failed(c, part, parts, count)) reply_wrong(c, s, part, count);
     arena_free(&s->arena);
     mem_free(MEM_EXEC, s, sizeof *s);
 }

@@ -292,6 +292,17 @@ static void run_join(struct question *q, struct call *c, const struct bytes *par
     all->joining = outer;
 }
 
+/* A crowd's queries end together, and a reply can be several times as large as its parts. */
+static bool may_join(const struct question *q, const struct bytes *parts, uint32_t count)
+{
+    if (q->too_large) return false;
+    if (likely(!crowds_out_neighbours(q->tenant))) return true;
+    size_t bytes = 0;
+    for (uint32_t i = 0; i < count; i++)
+        bytes += parts[i].len;
+    return bytes <= SMALL_OUTPUT_BYTES;
+}
+
 static void join_parts(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
 {
     struct question *q = arg;
@@ -317,6 +328,7 @@ static void join_parts(struct call *c, void *arg, const struct bytes *parts, uin
     *q->link = q->next;
     if (q->next != NULL) q->next->link = q->link;
     running_end(&q->running);
+    q->too_large = !may_join(q, parts, count);
     run_join(q, c, parts, count,
              q->too_large ? "-" ERR_BUDGET
              : gives_up   ? TOO_SLOW_FOR_REPLICA
