@@ -341,7 +341,7 @@ static const char *run_command(struct script *s, const struct bytes *argv, uint3
         return reject(sh, &rq, "-" ERR_EFFECTS);
     /* The values that a script loads from disk stay in memory until it ends, like its effects. */
     if (unlikely(r->scope.len > 0) && db_tier(sh->ks) != NULL &&
-        !allowance_takes_effects(s->memory.tenant))
+        !allowance_takes_loads(s->memory.tenant))
         return reject(sh, &rq, "-" ERR_BUDGET);
     if (needs_shards(rq.spec) && !place(s, &rq, &sh->scratch)) return run_again(r);
     if (waits_for_disk(s, &rq) || !may_commit(s, &rq)) return run_again(r);

@@ -6,10 +6,12 @@
 #include "shard/base/memory/account.h"
 #include "shard/base/memory/budget.h"
 #include "shard/base/memory/headroom.h"
+#include "shard/base/minmax.h"
 
 #define STEP_BYTES (64 << 10)
 #define UNCLAIMED_BYTES (512u << 10)
 #define FREE_EFFECTS_BYTES (256 << 10)
+#define LOAD_COPIES 4u /* What is read, the value, its effect, and the backlog for replicas. */
 
 static _Thread_local struct allowance {
     allowance_judge *judge;
@@ -83,14 +85,14 @@ void allowance_begin_query(void)
 
 static _Thread_local struct {
     uint32_t depth;
-    int64_t began, judged;
+    int64_t began, judged, judged_for_loads;
 } effects;
 
 void allowance_begin_effects(void)
 {
     if (effects.depth++ > 0) return;
     effects.began = mem_thread_bytes();
-    effects.judged = FREE_EFFECTS_BYTES;
+    effects.judged = effects.judged_for_loads = FREE_EFFECTS_BYTES;
 }
 
 void allowance_end_effects(void)
@@ -112,5 +114,17 @@ bool allowance_takes_effects(uint64_t tenant)
     int64_t limit = (int64_t)account_limit(tenant);
     if ((limit != 0 && grown / ACCOUNT_STOP_LIMITS >= limit) || headroom_is_gone()) return false;
     effects.judged = grown + STEP_BYTES;
+    return true;
+}
+
+bool allowance_takes_loads(uint64_t tenant)
+{
+    int64_t grown = effects.depth > 0 ? mem_thread_bytes() - effects.began : 0;
+    if (likely(grown <= effects.judged_for_loads)) return true;
+    uint64_t step = (uint64_t)(grown - effects.judged_for_loads);
+    if (!allowance_takes_effects(tenant) ||
+        !headroom_fits_pages(min_u64(LOAD_COPIES * step, headroom_reserve())))
+        return false;
+    effects.judged_for_loads = grown + STEP_BYTES;
     return true;
 }

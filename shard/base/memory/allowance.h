@@ -39,6 +39,9 @@ void allowance_excuse_buffer(size_t old_bytes, size_t bytes);
 /* Returns true if the thread has allocated so little in the outermost bracket that the workspace
  * (budget.h) may cause more effects. It is true outside a bracket. */
 bool allowance_takes_effects(uint64_t tenant);
+/* The same before a command that may load values from disk, which nothing can refuse. There must be room
+ * for it to take as much as the last one did. */
+bool allowance_takes_loads(uint64_t tenant);
 #define ERR_EFFECTS                                                                                \
     "OOM this MULTI or script has written and published too much at once for its workspace. Its "  \
     "earlier commands have run. Split it, or have the quota raised with WS QUOTA id BYTES n"
