@@ -142,7 +142,7 @@ def test_the_package_is_installed_and_upgraded(machine):
     m.sh("dpkg --purge moon")
     assert m.attempt("systemctl is-active moon")[1] == "inactive"
     m.sh("rm -r /var/lib/moon; dpkg -i /mnt/old.deb; moonctl health --wait 2m")
-    assert "moon_version:0.2.0" in m.sh("redis-cli INFO server")
+    assert "moon_version:0.3.0" in m.sh("redis-cli INFO server")
     fill(m, "redis-cli")
     m.sh("moonctl config set maxmemory 100mb --rewrite; systemctl enable --now moon-backup")
     m.until("moonctl backup verify /var/lib/moon-backup")
