@@ -129,9 +129,9 @@ def test_scripts_on_one_key_commit_together_and_each_runs_once(cluster, front, c
 
 def test_keys_that_a_script_finds_absent_cost_its_transaction_nothing(cluster, front):
     limit = cluster.primaries[0].call("CONFIG", "GET", "txn-max-bytes")[1]
-    cluster.primaries[0].call("CONFIG", "SET", "txn-max-bytes", 200_000)
+    cluster.primaries[0].call("CONFIG", "SET", "txn-max-bytes", 40_000)
     try:
-        assert front.call("EVAL", "local gone = 0 for i = 1, 6000 do gone = gone + redis.call('DEL', 'absent' .. i) end return gone", 0) == 0
+        assert front.call("EVAL", "local gone = 0 for i = 1, 1200 do gone = gone + redis.call('DEL', 'absent' .. i) end return gone", 0) == 0
     finally:
         cluster.primaries[0].call("CONFIG", "SET", "txn-max-bytes", limit)
 
