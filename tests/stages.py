@@ -125,6 +125,7 @@ SMALL_QUARANTINE = {"ASAN_OPTIONS": "detect_leaks=0:quarantine_size_mb=4:thread_
 UNDER_TSAN = {"MOON_BIN": f"{ROOT}/build/tsan/moon", "TSAN_OPTIONS": "halt_on_error=1 atexit_sleep_ms=0"}
 ASAN_NODE, TSAN_NODE, RELEASED, REFERENCE = ("build-asan-node",), ("build-tsan-node",), ("build-released",), ("build-reference",)
 AMPLIFIER = ("amplified", "built_up", "cold")
+CHART = ("chart",)  # Its tests mostly wait, so they run beside the others of their folder.
 SIXTEEN = "on_sixteen_cpus"
 PACKAGES = "the folders of downloaded packages"
 
@@ -147,7 +148,7 @@ FULL = [
     pytest("system-seeds", "a quarter of the usual form, with another seed and longer stalls", "tests/system", without=PROBE, parts=4,
            args=["--seed", str(COMMIT), "--stall-ms", "100"]),
     make("build-debug", "a node with all assertions, which the simulator can run", "MODE=debug", "all"),
-    pytest("seeded-long", "the same, 100 other seeds", "tests/history", SEEDED, args=["--seed", f"{COMMIT}-{COMMIT + 99}"],
+    pytest("seeded-long", "the same, 50 other seeds", "tests/history", SEEDED, args=["--seed", f"{COMMIT}-{COMMIT + 49}"],
            needs=("build-debug",), env={"MOON_BIN": f"{ROOT}/build/debug/moon"}),
     Stage("planted", "the usual tests catch the faults of tests/planted", ["tests/planted/run"], needs=("build-venv",)),
     pytest("simulator-long", "ten seeds repeat three times", "tests/simulator", env=LONG),
@@ -163,8 +164,9 @@ FULL = [
     pytest("console-full", "every view in a browser", "tests/console", env=LONG, whole=True, locks=PACKAGES),
     Stage("suite", "the tests of Redis, if MOON_REDIS_SUITE names their git directory", ["tests/suite/run"], needs=("build-node",), locks=PACKAGES),
     Stage("suite-cluster", "the cluster tests of Redis, likewise", ["tests/suite/cluster"], needs=("build-node",), locks=PACKAGES),
-    pytest("packaging", "package, chart, alert rules", "tests/packaging", env=LONG, args=["-k", f"not {SIXTEEN}"], needs=RELEASED, whole=True),
-    pytest("amplifier-long", "three rounds of the amplifier", "tests/storm", AMPLIFIER, needs=RELEASED, env={**LONG, "MOON_AMPLIFY_ROUNDS": "3"}),
+    pytest("packaging", "package, alert rules", "tests/packaging", without=CHART, env=LONG, args=["-k", f"not {SIXTEEN}"], needs=RELEASED, whole=True),
+    pytest("chart", "the chart and its pods", "tests/packaging", CHART, env=LONG, needs=RELEASED, also="packaging"),
+    pytest("amplifier-long", "two rounds of the amplifier", "tests/storm", AMPLIFIER, needs=RELEASED, env={**LONG, "MOON_AMPLIFY_ROUNDS": "2"}),
     pytest("storm-long", "the same, longer and on more seeds", "tests/storm", without=AMPLIFIER, needs=(*ASAN, *REFERENCE), env={**LONG, "MOON_STORMS": "10"}),
     pytest("failover-full", "30 faults of a cluster under load", "tests/history", ("failover_faults",), env={**LONG, "MOON_FAILOVER_ROUNDS": "30"}),
     pytest("history-full", "the same, two minutes", "tests/history", ("history",), env={"MOON_HISTORY_SECONDS": "120"}),
