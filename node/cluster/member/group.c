@@ -70,6 +70,7 @@ static void send_heartbeat(void *ctx, struct topo_id to, const struct group_hear
     struct bus *bus = loop_bus(ctx);
     struct buf body;
     if (bus == NULL) return;
+    if (!topo_id_is_none(heartbeat->successor)) handover_has_successor = true;
     buf_init(&body, MEM_CLUSTER);
     group_heartbeat_encode(heartbeat, &body);
     (void)bus_send(bus, to, BUS_GROUP, GROUP_HEARTBEAT, buf_bytes(&body));
@@ -93,6 +94,8 @@ static void obey(void *ctx, const struct group_orders *orders)
 {
     (void)ctx;
     cluster_group_refusing = orders->service == GROUP_REFUSE;
+    if (orders->role != GROUP_PRIMARY || orders->service == GROUP_SERVE)
+        handover_has_successor = false;
     flow_obey(orders);
 }
 

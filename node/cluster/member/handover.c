@@ -17,6 +17,7 @@
 #define REDIRECT_MS 1000u
 
 uint32_t handover_exempt[SHARDS_MAX];
+atomic_bool handover_has_successor;
 
 static _Atomic uint64_t began_ms; /* 0 if the node is not stopping. */
 static _Atomic uint64_t deadline_ms;

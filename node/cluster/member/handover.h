@@ -3,6 +3,7 @@
 #ifndef MOON_NODE_CLUSTER_MEMBER_HANDOVER_H
 #define MOON_NODE_CLUSTER_MEMBER_HANDOVER_H
 
+#include <stdatomic.h>
 #include <stdbool.h>
 #include <stdint.h>
 
@@ -20,6 +21,9 @@ void handover_cancel(void); /* Cancels the handover, if the node keeps running a
 /* For each worker, the number of requests in w->outstanding that a handover does not wait for,
  * because they themselves wait for the handover. These are SHUTDOWN and changes of definitions. */
 extern uint32_t handover_exempt[SHARDS_MAX];
+/* True from before this primary names its successor until it serves again or has lost its role. The
+ * successor does not wait for the lease to expire. */
+extern atomic_bool handover_has_successor;
 
 /* ---- The control thread calls these before and after each step of the failover state machine. */
 struct loop;

@@ -269,7 +269,9 @@ void timeline_reply(const struct worker *w, struct reply *r, int64_t since_us)
 
 int64_t timeline_led_until_us(void)
 {
-    return !config.cluster_enabled || timeline.has_lease ? INT64_MAX : timeline.led_us;
+    /* The lease may have ended since worker 0 began its iteration. */
+    bool leads = !config.cluster_enabled || (timeline.has_lease && flow_has_lease());
+    return leads ? INT64_MAX : timeline.led_us;
 }
 
 int64_t timeline_async_until_us(void)

@@ -82,6 +82,7 @@ uint64_t journal_replay_done_bytes(const struct journal_replay *r) { return 0; }
 /* These stubs stand for things that do not occur in this simulation. */
 atomic_bool cluster_group_refusing, cluster_group_promotion_due;
 uint32_t handover_exempt[SHARDS_MAX];
+atomic_bool handover_has_successor;
 bool journal_behind(const struct journal *j) { return false; }
 void journal_cut_known(struct journal *j, uint64_t lsn) {}
 void journal_divide(struct journal *j, int64_t us) {}

@@ -5,6 +5,7 @@
  *
  * The offsets that replies need are read when they reach the commit wait, which is after their commands
  * have run on whichever shard. */
+#include "node/cluster/member/handover.h"
 #include "node/core/cluster_hooks.h"
 #include "node/data/replication/group/client.h"
 #include "node/data/replication/group/primary.h"
@@ -25,10 +26,17 @@ static struct commit_wait_worker {
     atomic_bool news;
 } commit_waits[SHARDS_MAX];
 
-bool flow_has_lease(void)
+/* This is enough for a reply, because its command has run before any successor was named. */
+static bool lease_lasts(void)
 {
     uint64_t until_ms = lease_until_ms;
     return until_ms == GROUP_LEASE_FOREVER || group_clock_ms() < until_ms;
+}
+
+/* The flag is read first, because a demotion ends the lease before it clears the flag. */
+bool flow_has_lease(void)
+{
+    return !handover_has_successor && lease_lasts();
 }
 
 void flow_set_lease(uint64_t until_ms)
@@ -176,7 +184,7 @@ static bool may_leave(const struct flow_client *fc)
         if (fc->needs[i] > (fc->wait_level == TOPO_SYNC ? s->committed : s->committed_durable))
             return false;
     }
-    return (flows.leads || fc->wait_level != TOPO_SYNC_FSYNC) && flow_has_lease();
+    return (flows.leads || fc->wait_level != TOPO_SYNC_FSYNC) && lease_lasts();
 }
 
 size_t flow_commit_wait(struct conn *c, size_t ready)
@@ -291,7 +299,7 @@ static void release_early(struct conn *c, void *unused)
  * must pass their commit wait before that. */
 void flow__clients_replies_sent(struct worker *w)
 {
-    if (unlikely(flows.orders.service == GROUP_HOLD) && flows.leads && flow_has_lease())
+    if (unlikely(flows.orders.service == GROUP_HOLD) && flows.leads && lease_lasts())
         worker_each_conn(w, release_early, NULL);
 }
 

@@ -9,6 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from moonlib import simulator
 from moonlib.apart import apart_cluster, moonctl
 from moonlib.clocks import DAY, HOUR, fixture_new_clock  # noqa: F401 (a fixture)
 from moonlib.cluster import Cluster, soon, start_cluster
@@ -19,7 +20,7 @@ from moonlib.psync import info
 from moonlib.released import LEVEL_3, released_binary
 from moonlib.resp import ReplyError, encode
 from moonlib.server import ROOT, start_moon
-from moonlib.together import let_pass
+from moonlib.together import let_pass, together, until
 from system.cli.backup.test_restore import age, await_archive, create, define, definitions_of, fill, listed, restore
 from system.node.data.cdc.test_cdc_cluster import checkpoint
 
@@ -405,6 +406,28 @@ def test_a_backup_holds_no_write_that_its_group_may_drop(is_replaced, tmp_path):
             assert "it is partial" in made.stderr
         else:
             assert made.returncode == 0 and value_at(tmp_path / "b", target) == kept, made.stderr
+
+
+def test_a_primary_that_has_handed_over_vouches_for_no_later_moment(tmp_path):
+    """It does not hear that its successor serves, and its lease has seconds to go."""
+    with apart_cluster(1, 1, spares=1, args=["--appendonly", "yes", "--cluster-lease-time", 5000]) as cluster, start_moon() as target:
+        (primary, replica), spare = cluster.groups[0], cluster.spares[0]
+        soon(lambda: not primary.error("SET", "k", "before"))
+
+        def deafen():
+            until(lambda: "handing over to" in primary.log())
+            for node in (replica, spare):
+                cluster.drop(node, primary)
+            simulator.set_weather(delay_us=100)
+
+        simulator.set_weather(delay_us=20_000)
+        together(deafen, lambda: hand_over(replica))
+        soon(lambda: not replica.error("SET", "k", "after"))
+        made = moonctl(primary, "backup", "create", str(tmp_path / "b"), "--from-primaries")
+        if made.returncode == 10:
+            assert "a primary does not serve" in made.stderr
+        else:
+            assert made.returncode == 0 and value_at(tmp_path / "b", target) == b"after", made.stderr
 
 
 @pytest.mark.parametrize("verb, expected", [("run", 5), pytest.param("create", 10, marks=pytest.mark.full)])
