@@ -256,7 +256,7 @@ bool exec_afford_load(struct exec *x, struct bytes name)
     if (!(x->spec->flags & CMD_WRITE) && !(x->access & ACCESS_EXPIRED) &&
         record_expired(r, x->now_ms))
         return true;
-    if (!allowance_takes_effects(exec_meter(x)->memory.tenant)) return false;
+    if (!allowance_takes_loads(exec_meter(x)->memory.tenant)) return false;
     (void)db_find(s->ks, &key);
     return true;
 }

@@ -117,12 +117,16 @@ bool allowance_takes_effects(uint64_t tenant)
     return true;
 }
 
+/* What is loaded stays until the work ends, so it must keep out of the last sixteenth of the process, where
+ * the writes of all workspaces stop. */
 bool allowance_takes_loads(uint64_t tenant)
 {
+    if (tenant == 0) return allowance_takes_effects(0);
     int64_t grown = effects.depth > 0 ? mem_thread_bytes() - effects.began : 0;
     if (likely(grown <= effects.judged_for_loads)) return true;
     uint64_t step = (uint64_t)(grown - effects.judged_for_loads);
     if (!allowance_takes_effects(tenant) ||
+        !account_takes_work(tenant, min_u64(step, headroom_reserve())) ||
         !headroom_fits_pages(min_u64(LOAD_COPIES * step, headroom_reserve())))
         return false;
     effects.judged_for_loads = grown + STEP_BYTES;

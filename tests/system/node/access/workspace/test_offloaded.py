@@ -423,3 +423,20 @@ def test_values_that_take_almost_no_disk_are_loaded_by_their_own_size(create, re
         assert c.call_raw("EXEC").startswith((b"-OOM", b"-EXECABORT"))
         assert count(tenant.admin, "loads") < count_of_keys // 2
         assert not any(reply.startswith(b"-") for reply in c.pipeline_raw([(read, i) for i in range(count_of_keys)]))
+
+
+@pytest.mark.parametrize("reads", ["for i = 1, 30 do redis.pcall('BITCOUNT', i) end", "redis.pcall('PFCOUNT', unpack(ARGV))"], ids=["many commands", "one command"])
+def test_the_loads_of_a_script_leave_room_for_the_neighbours_writes(reads):
+    """The writes of all workspaces stop in the last sixteenth of the process."""
+    limit, keys = 48 << 20, range(1, 31)
+    with start_process(shards=2, args=[*ON, "--maxmemory", "38mb", "--workspace-time-share", 100], prefix=in_container(limit)) as node:
+        tenant, neighbour = Workspace(node, "BYTES", "16mb"), Workspace(node).client()
+        c = tenant.client()
+        for first in range(0, len(keys), 5):
+            c.pipeline([("SETRANGE", i, 2_000_000, "x") for i in keys[first:first + 5]])
+            chill(tenant.admin, *[b"%s%d" % (tenant.prefix, i) for i in keys[first:first + 5]])
+        c.send(encode(("EVAL", f"redis.call('SET', KEYS[1], 1) {reads}", 1, "written", *keys)))
+        until(lambda: neighbour.call("SET", "k", 1) and count(tenant.admin, "blocking_loads") > 0)
+        assert c.read_raw() == b"$-1\r\n"
+        assert 5 < count(tenant.admin, "blocking_loads") < len(keys)
+        assert peak_bytes(node) < limit * 15 // 16
