@@ -608,7 +608,9 @@ HOT_INLINE void prepare(struct worker *w, const struct conn *c, struct request *
         rq->key.slot = 0;
         return;
     }
-    if (is_bound && spec_is_simple(spec, in->argc) && spec->workspace == IN_WS_KEYS)
+    /* The copy of a long key must wait for admission, which can refuse it. */
+    if (is_bound && spec_is_simple(spec, in->argc) && spec->workspace == IN_WS_KEYS &&
+        likely(in->argv[spec->keys.first].len < FREE_REQUEST_BYTES))
         rq->key = address_in_scope(w, c, in->argv[spec->keys.first]);
     else
         rq->key = address(c->session.db, in->argv[spec->keys.first]);

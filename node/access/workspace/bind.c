@@ -7,6 +7,7 @@
 #include "node/core/cluster_hooks.h"
 #include "node/core/commands.h"
 #include "node/core/conn_memory.h"
+#include "node/core/oversized.h"
 #include "node/operator/config/config.h"
 #include "node/requests/dispatch/claims.h"
 #include "node/requests/dispatch/dispatch.h"
@@ -74,17 +75,19 @@ static const char *why_missing(struct bytes scope)
 
 static const char *confine(struct request *rq, struct bytes scope, struct arena *arena)
 {
-    if (!workspace_allows(rq->spec))
+    if (!workspace_allows(rq->spec)) {
         (void)snprintf(refusal, sizeof refusal,
                        "NOPERM '%s' is not allowed in a workspace: it is not limited to the "
                        "workspace's data. Use a connection that is not bound to one",
                        commands_full_name(rq->spec));
-    else if (!workspace__rewrite(rq, scope, arena))
-        (void)snprintf(refusal, sizeof refusal,
-                       "ERR syntax error: cannot tell the keys of '%s'. Use: %s",
-                       commands_full_name(rq->spec), rq->spec->syntax);
-    else
-        return NULL;
+        return refusal;
+    }
+    enum rewrite_result result = workspace__rewrite(rq, scope, arena);
+    if (likely(result == REWRITE_DONE)) return NULL;
+    if (result == REWRITE_TOO_LARGE) return ERR_REQUEST_TOO_LARGE;
+    (void)snprintf(refusal, sizeof refusal,
+                   "ERR syntax error: cannot tell the keys of '%s'. Use: %s",
+                   commands_full_name(rq->spec), rq->spec->syntax);
     return refusal;
 }
 

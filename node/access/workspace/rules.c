@@ -3,7 +3,9 @@
  * any worker reads them. */
 #include "node/access/workspace/workspace_priv.h"
 #include "node/core/commands.h"
+#include "node/core/oversized.h"
 #include "node/operator/config/config.h"
+#include "shard/base/memory/veto.h"
 #include "shard/cmd/store.h"
 
 #define ADDED_ARGS_MAX 3u
@@ -15,13 +17,28 @@ struct rewrite {
     struct bytes *argv; /* A copy of the arguments, with space for ADDED_ARGS_MAX more. */
     uint32_t argc;
     uint64_t wire_bytes;
-    bool failed;
+    size_t unasked_bytes; /* What has been copied since the process was last asked for room. */
+    enum rewrite_result result;
 };
+
+static struct bytes with_prefix(struct rewrite *r, struct bytes name)
+{
+    if (likely((r->unasked_bytes += name.len) < FREE_REQUEST_BYTES))
+        return scope_add(r->scope, name, r->arena);
+    if (r->result == REWRITE_TOO_LARGE || !veto_keep_room(r->unasked_bytes)) {
+        r->result = REWRITE_TOO_LARGE;
+        return name;
+    }
+    name = scope_add(r->scope, name, r->arena);
+    veto_drop_room(r->unasked_bytes);
+    r->unasked_bytes = 0;
+    return name;
+}
 
 static void prefix(struct rewrite *r, uint32_t i)
 {
     if (i >= r->sent->argc) return;
-    r->argv[i] = scope_add(r->scope, r->sent->argv[i], r->arena);
+    r->argv[i] = with_prefix(r, r->sent->argv[i]);
     r->wire_bytes += r->scope.len;
 }
 
@@ -44,7 +61,7 @@ static uint32_t prefix_keys(struct rewrite *r)
 
 static void keys(struct rewrite *r)
 {
-    r->failed = prefix_keys(r) == 0;
+    if (prefix_keys(r) == 0) r->result = REWRITE_NO_KEYS;
 }
 
 static void first(struct rewrite *r)
@@ -87,9 +104,9 @@ static void scan(struct rewrite *r)
     struct bytes pattern = BYTES_LIT("*");
     for (uint32_t i = 2; i + 1 < r->argc; i += 2)
         if (bytes_is(r->argv[i], "MATCH")) pattern = r->argv[i + 1];
-    r->failed = r->argc % 2 != 0;
+    if (r->argc % 2 != 0) r->result = REWRITE_NO_KEYS;
     append(r, BYTES_LIT("MATCH")); /* SCAN uses the last MATCH, so this overrides the client's. */
-    append(r, scope_add(r->scope, pattern, r->arena));
+    append(r, with_prefix(r, pattern));
 }
 
 static void sort(struct rewrite *r)
@@ -201,9 +218,9 @@ const struct cmd_spec *workspace__spec(const struct workspace *ws, const struct 
     return other->run == spec->run || (checks_quota && !has_quota) ? spec : other;
 }
 
-bool workspace__rewrite(struct request *rq, struct bytes scope, struct arena *arena)
+enum rewrite_result workspace__rewrite(struct request *rq, struct bytes scope, struct arena *arena)
 {
-    if (rules[rq->spec->workspace].rewrite == NULL) return true;
+    if (rules[rq->spec->workspace].rewrite == NULL) return REWRITE_DONE;
     struct rewrite r = {
         .sent = rq, .scope = scope, .arena = arena, .argc = rq->argc, .wire_bytes = rq->wire_bytes};
     r.argv = arena_alloc(arena, (rq->argc + ADDED_ARGS_MAX) * sizeof *r.argv);
@@ -214,5 +231,5 @@ bool workspace__rewrite(struct request *rq, struct bytes scope, struct arena *ar
     rq->wire_bytes = r.wire_bytes > UINT32_MAX ? UINT32_MAX : (uint32_t)r.wire_bytes;
     uint32_t routed = (uint32_t)rq->spec->keys.first;
     if (routed > 0 && routed < r.argc) rq->key = db_key(rq->key.db, r.argv[routed]);
-    return !r.failed;
+    return r.result;
 }

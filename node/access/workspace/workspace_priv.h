@@ -68,9 +68,10 @@ void workspace__poll(struct timer *t);
 
 /* ---- Rewriting commands for a workspace (rules.c) */
 void workspace__init_rules(void);
-/* Adds the workspace's prefix to a request that workspace_allows(). Returns false if its keys
- * cannot be found among the arguments. */
-bool workspace__rewrite(struct request *rq, struct bytes scope, struct arena *arena);
+/* Adds the workspace's prefix to a request that workspace_allows(). It must not run if its keys
+ * cannot be found among the arguments, or the process has no room for their copies. */
+enum rewrite_result { REWRITE_DONE, REWRITE_NO_KEYS, REWRITE_TOO_LARGE };
+enum rewrite_result workspace__rewrite(struct request *rq, struct bytes scope, struct arena *arena);
 /* Returns the spec that runs in place of `spec` inside this workspace. */
 const struct cmd_spec *workspace__spec(const struct workspace *ws, const struct cmd_spec *spec);
 struct cmd_spec *workspace__slice_spec(const struct cmd_spec *flush);

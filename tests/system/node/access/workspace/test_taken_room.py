@@ -73,3 +73,11 @@ def test_the_tags_for_a_crowd_stay_within_a_container():
         leaving.close()
         until(lambda: c.call_raw("FT.TAGVALS", "i", "g").startswith(b"*2000\r\n"))
         assert peak_bytes(node) < limit
+
+
+@pytest.mark.parametrize("command", ["GET", pytest.param("MGET", marks=pytest.mark.full)])
+def test_a_long_key_is_refused_if_its_copy_with_the_prefix_does_not_fit(command):
+    with tenant_of_capped_node() as tenant:
+        c = tenant.client()
+        assert call_while_node_fills(tenant, c, [command]).startswith(b"-OOM")
+        assert c.call("EXISTS", "k") == 0
