@@ -151,7 +151,7 @@ class Victim:
             assert "outside the work budget" not in (log := member.log_tail()), log
         assert self.neighbour.call("DBSIZE") == NEIGHBOURS_KEYS, "the neighbour has lost keys"
         if peak_mb > before_mb + BUDGET_MB and peak_mb - self.idle_mb > 1.25 * MAXMEMORY_MB + BUDGET_MB:
-            return f"{peak_mb} MB, {longest_ms:.0f} ms, {reply}"
+            return f"{peak_mb - self.idle_mb} MB more than idle, {longest_ms:.0f} ms, {reply}"
         more_ms = PATH_MS * (name == "ft.create") + FRESH_MB_MS * max(peak_mb - before_mb, 0)
         return f"{longest_ms:.0f} ms, {reply}" if not may_pause and self.is_too_long(longest_ms, more_ms) else None
 

@@ -44,7 +44,7 @@ def test_a_planted_fault_is_found(plant, tmp_path, fault, settings, events, comp
 ])
 def test_the_amplifier_finds_a_planted_fault(plant, tmp_path, monkeypatch, fault, commands, complaint):
     """Only the ASan node has planted faults. It is slow and cannot run under a cap on its address space, so the harm must be gross: seconds,
-    or hundreds of megabytes. The same requests must do no such harm without the fault."""
+    or a hundred megabytes beyond its idle size. The same requests must do no such harm without the fault."""
     def first_gross_harm(name, rounds):
         (tmp_path / name).mkdir()
         monkeypatch.setenv("ASAN_OPTIONS", "detect_leaks=0:quarantine_size_mb=1")
