@@ -364,7 +364,7 @@ bool engine_prefetch(const struct engine_host *h, const struct db_key *key)
 {
     if (!engine_is_held(h)) return db_prefetch_value(h->shard->ks, key);
     /* A query on held shards loads values itself. It is cancelled once they take too much. */
-    return db_tier(h->shard->ks) == NULL || allowance_takes_effects(account_payer());
+    return db_tier(h->shard->ks) == NULL || allowance_takes_loads(account_payer());
 }
 
 void engine_with_value(const struct engine_host *h, struct record *r,
