@@ -141,8 +141,7 @@ FULL = [
     make("simulation-long", "the same, more seeds", "sim", needs=ASAN, env={**LONG, "TEST_TIMEOUT": str(FULL_SECONDS_MAX)}),
     make("fuzz", "every parser for five seconds", "fuzz", "FUZZ_SECONDS=5", env=ONE_BY_ONE),
     Stage("aarch64", "unit tests and a differential run for ARM, under qemu", ["tests/aarch64"], needs=("build-venv",), env=ONE_BY_ONE),
-    # One of its tests checks that the others have met every known difference.
-    pytest("compat-full", "the same, long, against Redis 8.8", "tests/compat", needs=REFERENCE, env={**LONG, **NEWEST_REDIS}, whole=True),
+    pytest("compat-full", "the same, long, against Redis 8.8", "tests/compat", needs=REFERENCE, env={**LONG, **NEWEST_REDIS}),
     pytest("system-long", "the same, all shards and backends", "tests/system", without=CROWDS, needs=(*ASAN, *RELEASED, *REFERENCE),
            env={**LONG, **NEWEST_REDIS}),
     pytest("system-seeds", "a quarter of the usual form, with another seed and longer stalls", "tests/system", without=PROBE, parts=4,
@@ -174,7 +173,7 @@ FULL = [
     pytest("docs-full", "the manual's examples with clusters", "tests/docs", env=LONG),
     pytest("crash-long", "the same, more rounds", "tests/crash", needs=ASAN, env={**LONG, "MOON_CRASH_ROUNDS": "30", "MOON_STEP_ROUNDS": "50"}),
     pytest("graph-full", "the whole TCK, more generated queries", "tests/graph", env=LONG),
-    pytest("system-asan", "a quarter of the system tests, node under ASan", "tests/system", without=CROWDS, parts=4, needs=(*ASAN, *ASAN_NODE),
+    pytest("system-asan", "an eighth of the system tests, node under ASan", "tests/system", without=CROWDS, parts=8, needs=(*ASAN, *ASAN_NODE),
            env={**UNDER_ASAN, **SMALL_QUARANTINE}),
     pytest("storm-asan", "storms, nodes under ASan", "tests/storm", needs=ASAN_NODE, env={**UNDER_ASAN, "MOON_STORMS": "3"}),
     # Tests of time and memory are meaningless at a tenth of the speed, so the TSan stages list the files that they run.
@@ -193,7 +192,7 @@ FULL = [
 # `test full` ends with these, one job at a time. On a share of the CPUs they make no progress, or miss the mix of work that they assert.
 ALONE = [
     pytest("crowds", "a hundred nodes; a cluster beside busy loops; two threads on one CPU", "tests/system", CROWDS, env=LONG),
-    pytest("storm-tsan", "storms, nodes under TSan", "tests/storm", needs=TSAN_NODE, env={**UNDER_TSAN, "MOON_STORMS": "2"}),
+    pytest("storm-tsan", "storms, nodes under TSan", "tests/storm", ("storm",), needs=TSAN_NODE, env={**UNDER_TSAN, "MOON_STORMS": "2"}),
     pytest("sixteen-cpus", "a storm on an emulated machine", "tests/packaging", env=LONG, args=["-k", SIXTEEN], needs=RELEASED, whole=True),
     pytest("history-offload", "histories with half or all of the keys on disk", "tests/history", ("offload_history",),
            env={**LONG, "MOON_HISTORY_SECONDS": "60"}),

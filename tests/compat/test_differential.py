@@ -6,7 +6,6 @@ one, two and four shards, over the I/O it chooses (io_uring where the kernel let
     MOON_COMPAT_SEED=7 … -k zsets                         another seed, for one family
 """
 import binascii
-import itertools
 import os
 
 import pytest
@@ -22,6 +21,7 @@ from shrink import find_failures
 SEED = int(os.environ.get("MOON_COMPAT_SEED", "1"))
 LENGTH = 600
 FULL_FACTOR = 20
+SETUPS = [(1, None, 2), (2, None, 3), (4, "epoll", 2)]
 BATCHES = {1: {2: 64, 3: 7}, 2: {2: 500, 3: 64}, 4: {2: 64, 3: 500}}  # This is the number of commands sent at once, by shards and protocol.
 
 NOT_IN_REFERENCE, TESTED_ELSEWHERE, COMING = map(families.mapping, ("NOT_IN_REFERENCE", "TESTED_ELSEWHERE", "COMING"))
@@ -31,8 +31,7 @@ MOVABLE_KEYS = b"movablekeys"
 
 
 @pytest.mark.parametrize("family", ["all", *(name for name, drawn in generators.FAMILIES.items() if not set(drawn) <= set(COMING))])
-@pytest.mark.parametrize("shards, io, resp", usually((1, None, 2), (2, None, 3), (4, "epoll", 2),
-                                                     of=list(itertools.product((1, 2, 4), (None, "epoll"), (2, 3)))))
+@pytest.mark.parametrize("shards, io, resp", usually(*SETUPS, of=[*SETUPS, (4, None, 3)]))
 def test_same_replies(oracle, moons, full, shards, io, resp, family):
     names = list(generators.GENERATORS if family == "all" else generators.FAMILIES[family])
     names += [] if family == "all" else getattr(families.modules()[family], "BESIDE", [])

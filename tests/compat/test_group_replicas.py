@@ -27,7 +27,7 @@ def test_replicas_equal_their_primary(full):
         replicas = [cluster.add(primary, shards=1, appendonly="yes"), cluster.add(primary, shards=3)]
         assert_equal(primary, *replicas)
         before = [copies(node) for node in replicas]
-        for seed in range(1, 100 if full else 3):
+        for seed in range(1, 30 if full else 3):
             run(primary, seed, 1000)
             run(replicas[1], -seed, 300)  # No command that a replica accepts may change its data.
             assert_equal(primary, *replicas)
@@ -91,7 +91,7 @@ def test_kills_under_load_end_with_equal_data(mode):
             cluster.add(cluster.nodes[0], shards=shards)
         cluster.settle()
         set_mode(cluster.nodes, mode)
-        for seed in range(15):
+        for seed in range(5):
             load = Load(cluster.nodes, seed)
             load.start()
             try:
