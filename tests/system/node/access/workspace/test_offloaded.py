@@ -429,7 +429,8 @@ def test_values_that_take_almost_no_disk_are_loaded_by_their_own_size(create, re
 def test_the_loads_of_a_script_leave_room_for_the_neighbours_writes(reads):
     """The writes of all workspaces stop in the last sixteenth of the process."""
     limit, keys = 48 << 20, range(1, 31)
-    with start_process(shards=2, args=[*ON, "--maxmemory", "38mb", "--workspace-time-share", 100], prefix=in_container(limit)) as node:
+    settings = [*ON, "--maxmemory", "38mb", "--workspace-time-share", 100, "--busy-reply-threshold", 60_000]
+    with start_process(shards=2, args=settings, prefix=in_container(limit)) as node:
         tenant, neighbour = Workspace(node, "BYTES", "16mb"), Workspace(node).client()
         c = tenant.client()
         for first in range(0, len(keys), 5):

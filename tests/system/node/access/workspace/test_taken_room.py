@@ -29,8 +29,13 @@ def call_while_node_fills(tenant, client, words, large_bytes=22 * MIB):
     wire = encode([*words, bytes(large_bytes)])
     client.send(wire[:HEAD_BYTES])
     until(lambda: held_bytes(tenant.admin) > large_bytes)
-    assert any(tenant.admin.call_raw("SETRANGE", i, 1_000_000, "x").startswith(b"-OOM") for i in range(200))
-    client.send(wire[HEAD_BYTES:])
+    for at in range(HEAD_BYTES, HEAD_BYTES + 200):
+        client.send(wire[at:at + 1])  # A full node closes a silent client that holds so much.
+        if tenant.admin.call_raw("SETRANGE", at, 1_000_000, "x").startswith(b"-OOM"):
+            break
+    else:
+        pytest.fail("the node did not fill")
+    client.send(wire[at + 1:])
     return client.read_raw()
 
 
