@@ -24,12 +24,11 @@
 #include "shard/base/memory/budget.h"
 #include "shard/base/memory/veto.h"
 
-/* The longest tag that can be concatenated from pieces, so that repeating a parameter cannot make
- * it huge. */
+/* The longest tag made of pieces, so that repeating a parameter cannot make it huge. */
 #define TAG_BYTES_MAX 65536u
 /* A parameter is read and copied for each use. All uses together may exceed the parameters by this. */
 #define REPEATED_BYTES_MAX (4u << 20)
-#define TEXT_COPIES 3u /* A tag is collected in a buffer, and then kept in two spellings. */
+#define TEXT_COPIES 3u /* A tag has a buffer and two spellings, on all shards at once. */
 
 struct parser {
     const uint8_t *data;
@@ -1190,14 +1189,12 @@ bool query_read(struct query *q, struct bytes text, enum query_syntax syntax, st
     for (uint32_t i = 1; i < params.count; i += 2)
         p.param_bytes_left += params.v[i].len;
     *q = (struct query){.knn_at = text.len};
-    /* All shards parse the query at once, and the allowance notices a copy only after it is made. */
     size_t copied = TEXT_COPIES * (text.len + p.param_bytes_left - REPEATED_BYTES_MAX);
-    bool is_large = copied >= WORK_STEP_BYTES;
-    if (is_large && !veto_keep_room(copied)) return refuse(&p, ERR_BUDGET) != NULL;
+    if (!veto_keep_room(copied)) return refuse(&p, ERR_BUDGET) != NULL;
     allowance_begin_query();
     bool ok = syntax == QUERY_LENIENT ? (q->root = read_lenient(&p)) != NULL : read_query(&p, q);
     (void)allowance_end();
-    if (is_large) veto_drop_room(copied);
+    veto_drop_room(copied);
     q->words = p.words;
     return ok;
 }

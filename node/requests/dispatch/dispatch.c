@@ -398,7 +398,7 @@ static size_t copies_of(const struct conn *c, const struct cmd_spec *spec)
 COLD static void admit_large(struct worker *w, struct conn *c, struct request *rq)
 {
     size_t bytes = copies_of(c, rq->spec) * rq->wire_bytes;
-    if (bytes > 0 && !veto_keep_room(bytes)) {
+    if (!veto_keep_room(bytes)) {
         FOR_MODULES(p, conn_refused)
         p->conn_refused(c, rq->spec);
         dispatch__reply_error(c, ERR_REQUEST_TOO_LARGE);

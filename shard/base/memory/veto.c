@@ -156,6 +156,7 @@ static bool claim_block(size_t bytes)
 
 bool veto_keep_room(size_t bytes)
 {
+    if (likely(bytes < WORK_STEP_BYTES)) return true;
     if (!claim_block(bytes)) {
         memory_budget.refusals++;
         return false;
@@ -167,6 +168,7 @@ bool veto_keep_room(size_t bytes)
 
 void veto_drop_room(size_t bytes)
 {
+    if (likely(bytes < WORK_STEP_BYTES)) return;
     assert(kept_room >= bytes);
     kept_room -= bytes;
     all_claims -= bytes;
