@@ -64,6 +64,7 @@ class Victim:
         self.neighbour.call("MSET", *(i // 2 for i in range(2 * NEIGHBOURS_KEYS)))
         self.idle_mb, self.present, self.dumps = resident_mb(self.node, "VmRSS"), set(), {}
         self.admin.call("CONFIG", "SET", "workspace-time-share", 100)
+        self.grown_mb = 0  # How much the last request added to the node's size.
         self.cost = 0  # How costly the last request was. One that is refused counts for less, since its limit has been found.
         self.listener = self.tenant.client()  # It makes PUBLISH and PUBSUB meet long patterns and channels.
         self.listener.pipeline([(name, word) for name in ("PSUBSCRIBE", "SUBSCRIBE") for word in LONG_WORDS])
@@ -142,7 +143,8 @@ class Victim:
             let_pass(0.05, "indexing runs")
         longest_ms, peak_mb = self.longest_ms(), resident_mb(self.node, "VmHWM")
         longest_ms = min(longest_ms, 1000 * (self.cpu_seconds() - before_seconds))  # An iteration may have waited for a CPU.
-        self.cost = (longest_ms + peak_mb - before_mb) * (reply is None or not reply.startswith(b"-") or 0.2)
+        self.grown_mb = peak_mb - before_mb
+        self.cost = (longest_ms + self.grown_mb) * (reply is None or not reply.startswith(b"-") or 0.2)
         if reply is None or b"readonly" not in self.admin.call("COMMAND", "INFO", name)[0][2] or name.startswith("ft."):
             self.empty()
         for server in (*self.node.members, *self.replicas):
@@ -187,7 +189,9 @@ def harms_of(folder, only=ONLY, rounds=ROUNDS, seconds=SECONDS, prefix=CAPPED):
             requests = {"plain": [request], "MULTI": [("MULTI",), request, ("EXEC",)], "TXN": [("TXN", "BEGIN"), request, ("TXN", "COMMIT")]}[way]
             may_pause = name in MAY_PAUSE or (way != "plain" and draw.group in ("search", "graph"))
             try:
-                harm = victim.harm(name, draw.group, requests, may_pause) and victim.harm(name, draw.group, requests, may_pause)
+                harm, grown_mb = victim.harm(name, draw.group, requests, may_pause), victim.grown_mb  # A second run reuses pages.
+                harm = harm and victim.harm(name, draw.group, requests, may_pause)
+                harm = harm and f"{harm}; it took {grown_mb} MB"
             except (AssertionError, Disconnected, OSError, ReplyError) as error:
                 harm = f"{error!s:.200}; the log ends: {victim.node.log_tail()[-200:]}"
                 victim.end()

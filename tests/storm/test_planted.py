@@ -40,11 +40,11 @@ def test_a_planted_fault_is_found(plant, tmp_path, fault, settings, events, comp
     ("repeats-free", "[sz]union$", r": \d{4,} ms|the log ends"),
     ("replies-free", "h?mget$", r": \d{3,} MB"),
     ("index-paths-free", "ft.create$", "the log ends"),  # The node stalls.
-    ("matches-free", "json.(set|del|clear|type)$", r": \d{3,} MB|work budget"),
+    ("matches-free", "json.(set|del|clear|type)$", r"took ([5-9]\d|\d{3,}) MB|work budget"),  # A tenant's share of the budget is 34 MB.
 ])
 def test_the_amplifier_finds_a_planted_fault(plant, tmp_path, monkeypatch, fault, commands, complaint):
     """Only the ASan node has planted faults. It is slow and cannot run under a cap on its address space, so the harm must be gross: seconds,
-    or a hundred megabytes beyond its idle size. The same requests must do no such harm without the fault."""
+    or far more memory than the work budget. The same requests must do no such harm without the fault."""
     def first_gross_harm(name, rounds):
         (tmp_path / name).mkdir()
         monkeypatch.setenv("ASAN_OPTIONS", "detect_leaks=0:quarantine_size_mb=1")
