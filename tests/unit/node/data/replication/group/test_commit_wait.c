@@ -25,6 +25,7 @@ struct node node = {.shards = 1, .workers = {&paused_worker}};
 struct flow_node flows;
 struct flow_primary flow_primary;
 struct claims claims;
+atomic_bool handover_has_successor;
 const struct across_hooks across;
 const struct one_address_hooks one_address = {.has_all_pends = has_all_pends};
 
