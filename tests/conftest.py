@@ -22,15 +22,17 @@ def pytest_addoption(parser):
 
 def pytest_configure(config):
     setups.FULL |= config.getoption("--full")
-    from moonlib import simulated_runs  # Importing it reads MOON_BUILD.
+    # Importing a plugin reads MOON_BUILD, and needs a newer pytest than the emulated machines have.
     if config.option.one_address:
         from moonlib.one_address import Plugin
         config.pluginmanager.register(Plugin(config.option.part))
     elif config.option.simulated:
-        config.pluginmanager.register(simulated_runs.Inside(config, config.option.simulated))
+        from moonlib.simulated_runs import Inside
+        config.pluginmanager.register(Inside(config, config.option.simulated))
     elif config.option.seed or not (config.option.real or setups.FULL):
+        from moonlib.simulated_runs import Outside
         seeds = (config.option.seed or "1").split("-")
-        config.pluginmanager.register(simulated_runs.Outside(config, range(int(seeds[0]), int(seeds[-1]) + 1)))
+        config.pluginmanager.register(Outside(config, range(int(seeds[0]), int(seeds[-1]) + 1)))
 
 
 def pytest_collection_modifyitems(config, items):

@@ -257,4 +257,4 @@ def test_a_storm_on_sixteen_cpus(m):
     m.sh("""cp -a /mnt/tests /mnt/cli /tmp; cd /tmp; ln -sf /usr/bin/redis-check-rdb redis-server
             export MOON_BIN=/usr/bin/moon MOONCTL_BIN=/usr/bin/moonctl MOON_REFERENCE_BIN=/tmp/redis-server
             export MOON_STORM_SHARDS=16 MOON_STORM_SEED=2 MOON_STORMS=1 PYTHONPATH=/mnt/libraries
-            python3 -m pytest -q -s tests/storm/test_storm.py -k test_a_node""")
+            python3 -m pytest -q -s --real tests/storm/test_storm.py -k test_a_node""")
