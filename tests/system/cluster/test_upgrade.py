@@ -105,7 +105,9 @@ def test_no_request_logs_a_record_that_a_replica_of_the_previous_release_cannot_
 @pytest.mark.timeout(1800)
 def test_both_releases_count_the_same_words_of_a_query():
     with start_cluster(primaries=1, binary=released_binary(PREVIOUS), args=["--cluster-mode", "proxy"]) as cluster:
-        old, new = cluster.nodes[0], cluster.add(binary=None)
+        old = cluster.nodes[0]
+        old.call("SET", "kept", 1)  # Of two lone nodes without keys, either may be the one that joins.
+        new = cluster.add(binary=None)
         move_slots(old, new, 0, 8000)
         old.call("FT.CREATE", "idx", "SCHEMA", "t", "TEXT")
         old.client().pipeline([("HSET", key, "t", "red SKU-12 lamp") for key in "ab"])
