@@ -14,7 +14,7 @@ from moonlib.cluster import start_cluster
 from moonlib.container import in_container, peak_bytes
 from moonlib.resp import Disconnected, encode
 from moonlib.server import start_process
-from moonlib.together import until
+from moonlib.together import until, until_at_rest
 from moonlib.workspaces import MODES, Workspace
 from recipes import JSON_SCHEMA, SCHEMA
 
@@ -73,7 +73,7 @@ class ColdTenant:
     def __init__(self, nodes, rng):
         self.rng, self.space = rng, Workspace(nodes[0], "SPREAD" if nodes[1:] else rng.choice(MODES), "BYTES", QUOTA * len(nodes))
         self.admin, self.admins, self.dumps = self.space.admin, [node.client() for node in nodes], {}
-        self.table = Table(nodes[0].client(resp=3))
+        self.table, self.pids = Table(nodes[0].client(resp=3)), [node.pid for node in nodes]
         for kind, commands in VALUES.items():
             self.admin.pipeline([(name, "model", *rest) for name, *rest in commands])
             if kind == "x":
@@ -115,6 +115,9 @@ class ColdTenant:
                 for _ in batch:
                     client.read_raw(max(deadline - time.monotonic(), 0.001))
             client.close()
+        if time.monotonic() > deadline:  # On a slow machine the requests may still run, and would change the next values.
+            for pid in self.pids:
+                until_at_rest(pid)
 
 
 def start_pair(ending, settings, shards=2, prefix=None):
