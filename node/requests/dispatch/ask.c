@@ -193,6 +193,16 @@ static bool crowds_out_neighbours(uint64_t tenant)
     return unlikely(account_all_are_full) && !account_has_room(tenant, 0) && headroom_is_spent();
 }
 
+/* Ends the query if the part, with `bytes` of answer, may not go on. */
+static void check_memory(struct asked_shard *p, size_t bytes, bool last)
+{
+    if (work_memory_resize(&p->memory, bytes) && !account_must_stop(p->memory.tenant, 0) &&
+        (last || !crowds_out_neighbours(p->memory.tenant)))
+        return;
+    p->question->too_large = true;
+    p->question->running.killed = true;
+}
+
 static void slice_done(struct shard *s, void *ctx, uint64_t ticks, bool last)
 {
     assert(worker_is_held(node.workers[s->index]));
@@ -200,11 +210,7 @@ static void slice_done(struct shard *s, void *ctx, uint64_t ticks, bool last)
     if (!p->in_call) worker_answer_took(p->ask, ticks);
     p->in_call = false;
     struct buf *out = worker_answer_out(container_of(s, struct worker, shard), p->ask);
-    if (!work_memory_resize(&p->memory, out->len) || account_must_stop(p->memory.tenant, 0) ||
-        (!last && crowds_out_neighbours(p->memory.tenant))) {
-        p->question->too_large = true;
-        p->question->running.killed = true;
-    }
+    check_memory(p, out->len, last);
     if (!last) return;
     /* Nobody will read a refused part, and a slower shard may take long. */
     if (p->question->too_large) {
@@ -215,23 +221,29 @@ static void slice_done(struct shard *s, void *ctx, uint64_t ticks, bool last)
     worker_answer_on_commit(container_of(s, struct worker, shard), p->ask, shard_commit_lsn(s));
 }
 
+static void begin_slices(struct worker *w, struct everywhere *ask, struct question *q,
+                         struct engine_answer answer, engine_answered *done)
+{
+    struct asked_shard *p = &q->part[w->index];
+    *p = (struct asked_shard){
+        .question = q, .ask = ask, .in_call = w->running != NULL, .memory.tenant = q->tenant};
+    if (account_must_stop(q->tenant, 0)) q->running.killed = q->too_large = true;
+    uint64_t before = account_enter(q->tenant);
+    engine_answer_begin(&w->shard, q->engine, answer, &q->running.killed, done, p);
+    (void)account_enter(before);
+}
+
 static void begin_part(struct worker *w, struct everywhere *ask, void *arg)
 {
     assert(worker_is_held(w));
     struct question *q = arg;
     bool hides = q->foreign != NULL && db_has_keys_in(w->shard.ks, q->foreign);
-    q->part[w->index] = (struct asked_shard){
-        .question = q, .ask = ask, .in_call = w->running != NULL, .memory.tenant = q->tenant};
     const struct engine_answer answer = {.question = buf_bytes(&q->text),
                                          .hidden_slots = hides ? q->foreign : NULL,
                                          .out = worker_answer_out(w, ask),
                                          .plan = q->plan,
                                          .is_borrowed = !worker_is_self(w)};
-    if (account_must_stop(q->tenant, 0)) q->running.killed = q->too_large = true;
-    uint64_t before = account_enter(q->tenant);
-    engine_answer_begin(&w->shard, q->engine, answer, &q->running.killed, slice_done,
-                        &q->part[w->index]);
-    (void)account_enter(before);
+    begin_slices(w, ask, q, answer, slice_done);
 }
 
 static void plan_slice_done(struct shard *s, void *ctx, uint64_t ticks, bool last)
@@ -240,6 +252,7 @@ static void plan_slice_done(struct shard *s, void *ctx, uint64_t ticks, bool las
     struct asked_shard *p = ctx;
     if (!p->in_call) worker_answer_took(p->ask, ticks);
     p->in_call = false;
+    check_memory(p, 0, last);
     if (last) everywhere__led(container_of(s, struct worker, shard), p->ask);
 }
 
@@ -249,9 +262,7 @@ static void begin_plan(struct worker *w, struct everywhere *ask, void *arg)
     struct question *q = arg;
     const struct engine_answer answer = {
         .question = buf_bytes(&q->text), .plan = q->plan, .plans = true};
-    q->part[w->index] = (struct asked_shard){.ask = ask, .in_call = w->running != NULL};
-    engine_answer_begin(&w->shard, q->engine, answer, &q->running.killed, plan_slice_done,
-                        &q->part[w->index]);
+    begin_slices(w, ask, q, answer, plan_slice_done);
 }
 
 static everywhere_join join_parts;
