@@ -188,7 +188,7 @@ static bool try_add_to_copy(struct transfer *t, struct bytes piece)
 {
     if (!account_takes_work(t->saving->tenant, piece.len) || graph_apply(t->copy, piece) != RC_OK)
         return false;
-    size_t bytes = graph_own_bytes(t->copy);
+    size_t bytes = graph_own_bytes(t->copy) + graph_derived_bytes(t->copy);
     if (bytes > t->unkeyed.bytes) pin_add(&t->unkeyed, t->saving->tenant, bytes - t->unkeyed.bytes);
     return true;
 }
@@ -221,11 +221,11 @@ static void release(struct exec_job *deferred)
 {
     struct transfer *t = (struct transfer *)deferred;
     shared_job_cancel(&t->shared);
-    pin_release(&t->unkeyed);
     if (t->copy != NULL) { /* It is freed in slices, and must evict no key meanwhile. */
-        graph_charge_unkeyed(t->copy, t->saving->tenant);
+        graph_take_pin(t->copy, &t->unkeyed);
         gjob_drop_graph(t->engine, t->copy);
     }
+    pin_release(&t->unkeyed);
     drop_saving(t->saving);
     buf_free(&t->wire);
     mem_free(MEM_EXEC, t, sizeof *t);
@@ -292,6 +292,7 @@ static void commit_copy(struct exec *x, struct transfer *t, int64_t expire_ms)
         exec_free_record(x, r);
         return;
     }
+    pin_release(&t->unkeyed); /* Only now may the copy count as data, which evicts other keys. */
     if (!exec_put_value(x, to, r, NOTIFY_GENERIC, NULL)) return;
     v->saved = NULL;
     if (was != VALUE_NONE) exec_notify(x, &to, NOTIFY_NEW, "new");
@@ -315,7 +316,6 @@ static bool may_put_copy(struct exec *x, const struct transfer *t)
 /* Returns false, with nothing done, if the copy is outdated. */
 static bool end_copy(struct exec *x, struct transfer *t)
 {
-    pin_release(&t->unkeyed);
     if (!may_put_copy(x, t)) return true;
     struct db_key from = exec_key(x, x->argv[1]);
     const struct record *source = exec_peek(x, &from);

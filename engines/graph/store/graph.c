@@ -545,6 +545,13 @@ void graph_charge_unkeyed(struct graph *g, uint64_t tenant)
     if (g->unkeyed.bytes == 0) pin_add(&g->unkeyed, tenant, graph_own_bytes(g));
 }
 
+void graph_take_pin(struct graph *g, struct pin *p)
+{
+    assert(g->unkeyed.bytes == 0);
+    g->unkeyed = *p;
+    p->bytes = 0;
+}
+
 bool graph_has_writer(const struct graph *g)
 {
     return g->writers > 0;

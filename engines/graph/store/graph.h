@@ -47,6 +47,9 @@ struct graph_txn *graph_begin(struct graph *g, bool writes);
 void graph_charge_txn(struct graph_txn *t, uint64_t tenant);
 /* Charges it for a whole graph that has no key. With 0, a workspace that reads the graph pays, if any. */
 void graph_charge_unkeyed(struct graph *g, uint64_t tenant);
+struct pin;
+/* The same with what the caller has charged for the graph already. `p` is empty afterwards. */
+void graph_take_pin(struct graph *g, struct pin *p);
 /* Call this after the last write. It may suspend the query. */
 bool graph_check_constraints(struct gctx *c);
 bool graph_can_commit(const struct graph_txn *t);
