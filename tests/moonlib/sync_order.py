@@ -32,10 +32,12 @@ class SyncOrder:
         if size >= 0:
             self.synced_sizes[path] = 0
 
-    def sync(self, path, size):
+    def sync(self, thread, path, size):
+        """A rename needs a sync by its own thread, because that of another comes in time only by chance. Raft's calls run on a pool."""
+        elsewhere = set() if path.endswith("/raft") else set(self.unsynced_names.values()) - {None, thread}
         self.unsynced_files.discard(path)
         self.synced_sizes[path] = size
-        self.unsynced_names = {name: by for name, by in self.unsynced_names.items() if os.path.dirname(name) != path}
+        self.unsynced_names = {name: by for name, by in self.unsynced_names.items() if os.path.dirname(name) != path or by in elsewhere}
 
     def rename(self, thread, path, to, size):
         self.unsynced_names.pop(path, None)
@@ -67,7 +69,7 @@ class SyncOrder:
             elif call == "write-through":
                 self.synced_sizes[path] = int(size)
             elif call == "sync":
-                self.sync(path, int(size))
+                self.sync(thread, path, int(size))
             elif call in ("rename", "link"):
                 self.rename(thread, path, to, int(size))
                 self.linked = path if call == "link" else None
