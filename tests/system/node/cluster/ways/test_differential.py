@@ -201,7 +201,8 @@ def test_no_reply_depends_on_a_shortcut(both, shortcut, unused):
 
 def test_pipelines_outlast_a_failover_that_keeps_only_some_shards_writes():
     """A large value clogs one shard's stream to the frozen replica, which so gets later writes and lacks earlier ones."""
-    with start_cluster(primaries=1, replicas=1, shards=4, appendonly="yes", args=PROXY) as cluster, start_moon() as single:
+    args = [*PROXY, "--cluster-lease-time", 4000]  # The frozen replica must stay in the in-sync set, also on a slow machine.
+    with start_cluster(primaries=1, replicas=1, shards=4, appendonly="yes", args=args) as cluster, start_moon() as single:
         (group,), front = groups_of(cluster), cluster.add()
         cluster.settle()
         set_mode(group, "sync")
