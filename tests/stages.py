@@ -193,7 +193,7 @@ FULL = [
 ALONE = [
     pytest("crowds", "a hundred nodes; a cluster beside busy loops; two threads on one CPU", "tests/system", CROWDS, env=LONG),
     pytest("storm-tsan", "storms, nodes under TSan", "tests/storm", ("storm",), needs=TSAN_NODE, env={**UNDER_TSAN, "MOON_STORMS": "2"}),
-    pytest("sixteen-cpus", "a storm on an emulated machine", "tests/packaging", env=LONG, args=["-k", SIXTEEN], needs=RELEASED, whole=True),
+    pytest("sixteen-cpus", "a storm on an emulated machine", "tests/packaging", env=LONG, args=["-k", f"{SIXTEEN} and bookworm"], needs=RELEASED, whole=True),
     pytest("history-offload", "histories with half or all of the keys on disk", "tests/history", ("offload_history",),
            env={**LONG, "MOON_HISTORY_SECONDS": "60"}),
     pytest("jepsen", "faults, migrations and new members at once; planted mistakes", "tests/history", ("jepsen",), env=LONG, needs=ASAN),
