@@ -165,6 +165,26 @@ static enum rc keep_up(struct shard *s, int64_t *grown_max)
     return !is_full && headroom_has(0) ? RC_OK : RC_NOMEM;
 }
 
+static bool has_database(const struct shard *s, uint8_t db, struct bytes key, struct buf *why)
+{
+    if (db < s->databases || key_is_place(db, key)) return true;
+    buf_addf(why, "The slots have keys in database %u: raise `databases` on the target", db);
+    return false;
+}
+
+/* A replay takes any database, but no client could select one that the target lacks. */
+static bool has_databases(const struct shard *s, const struct journal_record_raw *u,
+                          const struct buf *args, struct buf *why)
+{
+    const struct bytes *argv = (const void *)args->data;
+    size_t argc = args->len / sizeof *argv;
+    uint64_t to;
+    if (!has_database(s, u->db, argc > 0 ? argv[0] : BYTES_LIT(""), why)) return false;
+    if (u->engine != 0 || u->opcode != OP_MOVE || argc < 2) return true;
+    return num_parse_u64(argv[1], &to) && to < DATABASES_MAX &&
+           has_database(s, (uint8_t)to, argv[0], why);
+}
+
 /* Every shard reads all the records and applies those of its own slots. */
 enum rc migration__apply_records(struct shard *s, const uint8_t *states, struct bytes records,
                                  struct buf *why)
@@ -185,12 +205,7 @@ enum rc migration__apply_records(struct shard *s, const uint8_t *states, struct 
         args.len = 0;
         for (struct bytes arg; journal_record_arg(&u.args, &arg);)
             buf_add(&args, &arg, sizeof arg);
-        bool lacks_db = u.db >= s->databases &&
-                        (args.len == 0 || !key_is_place(u.db, *(struct bytes *)(void *)args.data));
-        if (lacks_db)
-            buf_addf(why, "The slots have keys in database %u: raise `databases` on the target",
-                     u.db);
-        if (u.args.len > 0 || lacks_db)
+        if (!has_databases(s, &u, &args, why) || u.args.len > 0)
             rc = RC_CORRUPT;
         else
             rc = u.engine != 0 ? apply_history(s, &u, &args)
