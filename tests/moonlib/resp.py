@@ -2,9 +2,11 @@
 
 Client.call() is for tests that look at values; Client.pipeline_raw() is for those that compare bytes.
 """
+import contextlib
 import os
 import socket
 import ssl
+import threading
 import time
 
 HANG_SECONDS = 60  # The timeout that detects a hang. Anything that takes longer will never happen, however busy the machine is.
@@ -216,7 +218,7 @@ class Client:
     is an ssl context."""
 
     def __init__(self, port, host="127.0.0.1", resp=2, timeout=HANG_SECONDS, pid=None, tls=None):
-        self.timeout, self.pid = timeout, pid
+        self.timeout, self.pid, self.thread = timeout, pid, threading.current_thread()
         self.buffer = bytearray()
         self.at = 0  # The bytes of the buffer before this offset have been consumed.
         self.socket = socket.create_connection((host, port), timeout=timeout)
@@ -234,6 +236,14 @@ class Client:
 
     def close(self):
         self.socket.close()
+
+    def hang_up(self):
+        """Ends the connection from any thread. If its descriptor were closed and reused, its own thread would wait on another's socket."""
+        if self.thread is threading.current_thread() or not self.thread.is_alive():
+            self.close()
+        else:
+            with contextlib.suppress(OSError):
+                self.socket.shutdown(socket.SHUT_RDWR)
 
     def wait_at_most(self, seconds):
         """Sets the socket's timeout. That is a system call, so it is left out for a difference of less than a thousandth."""

@@ -123,7 +123,7 @@ class Server:
         return self.process.poll() is None
 
     def client(self, resp=2, timeout=HANG_SECONDS):
-        """Returns a new connection, which is closed at the latest when the server stops."""
+        """Returns a new connection, which ends at the latest when the server stops."""
         client = Client(self.port, self.host, resp=resp, timeout=timeout, pid=self.pid)
         self.clients.append(client)
         return client
@@ -168,7 +168,7 @@ class Server:
     def stop(self):
         """Sends SIGTERM, and then SIGKILL if that is not enough. Returns the exit status."""
         for client in self.clients:
-            client.close()
+            client.hang_up()
         self.clients.clear()
         if self.is_alive():
             self.signal(signal.SIGTERM)
