@@ -38,6 +38,7 @@ READS_VECTORS = ("VSIM", "v", "ELE", "far", "COUNT", 1, "TRUTH")
 
 @pytest.mark.parametrize(("kind", "read", "answer"), [(GRAPH, READS_GRAPH, [[0]]), (VECTORS, READS_VECTORS, b"far")], ids=["graph", "vector set"])
 @pytest.mark.full
+@pytest.mark.timeout(900)  # The readers leave the writer little time.
 def test_a_value_that_is_always_being_read_is_compacted(kind, read, answer):
     with start("--enable-debug-command", "yes") as node:
         tenant, ends = Workspace(node, "BYTES", "32mb"), threading.Event()
