@@ -237,6 +237,14 @@ static void survey_group(struct survey *s, const struct agent_group *g)
     }
 }
 
+static bool has_spare_with_keys(const struct agent_view *v)
+{
+    EACH_GROUP (g, v) {
+        if (agent_has_leftovers(g)) return true;
+    }
+    return false;
+}
+
 static void survey_size(struct survey *s)
 {
     const struct agent_view *v = s->view;
@@ -245,6 +253,9 @@ static void survey_size(struct survey *s)
     report(s, NULL, "shape", "%u primaries have slots, and the shape asks for %u: %s", v->serving,
            v->shape.primaries,
            v->shape.paused ? "the agent is paused"
+           : v->wanted < v->shape.primaries && has_spare_with_keys(v)
+               ? "a spare that has keys gets no slots. Find it with CLUSTER VITALS, and replace it "
+                 "with an empty node"
            : v->wanted < v->shape.primaries
                ? "start more nodes, which the agent will use"
                : "see `moonctl cluster jobs`. Slots move only to groups "

@@ -234,6 +234,12 @@ static int by_rank(const void *a, const void *b)
     return x->group < y->group ? -1 : 1;
 }
 
+bool agent_has_leftovers(const struct agent_group *g)
+{
+    return g->slots == 0 && g->members == 1 && !g->moving && g->primary != NULL &&
+           g->primary->vitals != NULL && g->primary->vitals->keys > 0;
+}
+
 /* Ranks a group; higher ranks are wanted first. 0 means that the group cannot serve. */
 static uint64_t rank_of(const struct agent_view *v, const struct agent_group *g)
 {
@@ -244,8 +250,7 @@ static uint64_t rank_of(const struct agent_view *v, const struct agent_group *g)
         return UINT64_C(1) << 40 | (uint64_t)whole << 32 | (whole ? intact : 0) << 16 | g->slots;
     }
     if (p == NULL || !p->fit || !agent_stays(p) || p->kept_for != NULL) return 0;
-    /* Keys on a node without slots are stale leftovers, which would reappear if it got slots. */
-    if (g->members == 1 && !g->moving && p->vitals->keys > 0) return 0;
+    if (agent_has_leftovers(g)) return 0;
     return (uint64_t)g->moving << 16 | g->staying;
 }
 

@@ -106,6 +106,8 @@ static inline bool agent_says(const struct agent_node *n, uint32_t flags)
 /* Returns true if the group's slots are unserved and no failover will change that: its primary is
  * down, and no live member has all acknowledged writes. */
 bool agent_is_stranded(const struct agent_group *g);
+/* Returns true for a lone node with keys but no slots. They would reappear if it got slots. */
+bool agent_has_leftovers(const struct agent_group *g);
 /* Returns the group's live replica with the most data, or NULL. */
 struct agent_node *agent_fullest_replica(const struct agent_group *g);
 static inline uint32_t agent_copies(const struct agent_view *v)

@@ -336,6 +336,7 @@ static void take_part(struct group *g)
     o->epoch = topo->epoch;
     o->history = topo->history;
     o->mode = (enum topo_mode)topo->mode;
+    o->has_slots = topo->slots_count > 0;
     o->primary = (struct topo_member){topo->primary, group__member(g, topo->primary)->incarnation};
     if (!topo_id_equal(o->group, g->orders.group) || o->history != g->orders.history ||
         !same_incarnation(o->me, g->orders.me))

@@ -53,6 +53,7 @@ struct group_orders {
     uint64_t epoch;
     uint64_t history; /* Changes with every promotion; streams of another history are refused. */
     enum topo_mode mode;
+    bool has_slots;
     struct topo_member me, primary;
     struct lineage_source source; /* Where the primary's data comes from. */
     /* On a primary: fewer members are in sync than the group requires, so writes get NOREPLICAS

@@ -8,6 +8,7 @@ import signal
 import socket
 import subprocess
 import threading
+from pathlib import Path
 
 import pytest
 
@@ -154,6 +155,29 @@ def test_dead_and_emptied_nodes_are_replaced():
             declare(primary)
         events = moonctl(emptied, "cluster", "events").stdout
         assert f"node {dead.id} at 127.0.0.1:{dead.port} has failed" in events and "has taken over" in events
+
+
+@pytest.mark.parametrize("role, is_frozen", [("replica", False), ("primary", False), ("primary", True)])
+def test_a_member_that_was_away_becomes_an_empty_spare_and_can_get_slots(role, is_frozen):
+    with met(3) as cluster:
+        declare(cluster.nodes[0], "--primaries", 1, "--replicas", 2, "--mode", "sync-fsync")
+        cluster.settle()
+        keys = [f"key{i}" for i in range(20)]
+        for key in keys:
+            ask(cluster.nodes, "SET", key, "old")
+        wanted = next(row["id"] for row in table(cluster.nodes[0], "VITALS") if row["role"] == role)
+        away, other, third = sorted(cluster.nodes, key=lambda node: node.id != wanted)
+        soon(lambda: all(node.info()["raft_role"] != "observer" for node in cluster.nodes))
+        away.signal(signal.SIGSTOP) if is_frozen else away.kill()
+        for key in keys:
+            ask([other, third], "DEL", key)
+        moonctl(other, "cluster", "set", "--replicas", 1, "--yes")
+        soon(lambda: "out of the group" in moonctl(other, "cluster", "jobs").stdout and "slave" not in other.view()[wanted].flags)
+        away.signal(signal.SIGCONT) if is_frozen else away.start()
+        soon(lambda: "an empty spare" in moonctl(other, "cluster", "jobs").stdout)
+        declare(other, "--primaries", 3, "--replicas", 0)
+        assert roles(other) == ["primary"] * 3 and [node.call("DBSIZE") for node in cluster.nodes] == [0] * 3
+        assert ["keys:20\n" in about.read_text() for about in Path(away.folder).glob("aside/*/ABOUT")] == [True]
 
 
 def lose_a_disk_before_the_first_sync(cluster, mode, has_keys, has_replica):

@@ -24,6 +24,8 @@ static struct group_orders next_orders; /* Guarded by flows.lock. */
 /* Initially true, because the first pause of the workers recovers the replication position. */
 static atomic_bool pause_wanted = true;
 static bool pause_asked; /* Only worker 0 uses this. */
+/* next_orders wait for a safety copy. This changes only while the workers are paused. */
+static bool awaits_aside;
 static atomic_bool diverged, damaged, following;
 static _Atomic uint64_t office;
 static atomic_bool has_led_recovery;
@@ -184,25 +186,35 @@ static bool same_term(const struct group_orders *a, const struct group_orders *b
            flow__same_member(a->me, b->me) && flow__same_member(a->primary, b->primary);
 }
 
-/* Drops the data of a replica that has become the primary of another group. That happens after
- * CLUSTER RESET, and the old group's data does not belong in the new one. */
-static void drop_copy_after_reset(struct worker *w, const struct group_orders *o)
+/* Drops the data of a node that becomes the primary of another group, as a spare or after CLUSTER
+ * RESET. Unless it has followed its last primary, it may have the only copy of some writes, and sets
+ * its files aside first. Returns false while it waits for that. */
+static bool drop_old_copy(struct worker *w, const struct group_orders *o)
 {
     static struct topo_id replica_in;
-    if (topo_id_is_none(o->group) || topo_id_is_none(o->primary.node)) return;
+    static uint64_t last_history;
+    if (topo_id_is_none(o->group) || topo_id_is_none(o->primary.node)) return true;
     bool primary = topo_id_equal(o->primary.node, o->me.node);
-    if (primary && !topo_id_is_none(replica_in) && !topo_id_equal(replica_in, o->group)) {
+    bool was_replica = !topo_id_is_none(replica_in) && !topo_id_equal(replica_in, o->group);
+    bool has_followed = was_replica && flows.lineage.history == last_history;
+    bool is_leftover = primary && flow__lineage_is_leftover(o);
+    if (is_leftover && !has_followed && !flow__lineage_keep_leftover()) return false;
+    if (is_leftover || (primary && was_replica)) {
+        flow__primary_resign();
         flow__apply_clear(w);
         flow__place(NULL, false);
     }
     replica_in = primary ? (struct topo_id){{0}} : o->group;
+    last_history = o->history;
+    return true;
 }
 
 static void take_orders(struct worker *w)
 {
     assert(next_orders.serial > flows.orders.serial);
     assert(same_term(&flows.orders, &next_orders) || flow_replica.stage == REPLICA_IDLE);
-    drop_copy_after_reset(w, &next_orders);
+    awaits_aside = !drop_old_copy(w, &next_orders);
+    if (awaits_aside) return;
     const struct group_orders before = flows.orders, *o = &flows.orders;
     bool led = flows.leads;
     if (!topo_id_equal(before.group, next_orders.group) && !topo_id_is_none(before.group) &&
@@ -321,7 +333,8 @@ static bool is_alone(const struct worker *w)
 {
     const struct group_orders *o = &flows.orders;
     uint16_t group = w->map != NULL ? w->map->nodes[w->map_me].group : SLOTMAP_NONE;
-    if (group == SLOTMAP_NONE || w->map->groups[group].members_count > 1) return false;
+    if (group == SLOTMAP_NONE || w->map->groups[group].members_count > 1 || awaits_aside)
+        return false;
     return flows.stream == 0 && (o->serial == 0 || (o->role == GROUP_PRIMARY &&
                                                     o->service == GROUP_SERVE && !o->too_few));
 }
@@ -392,6 +405,7 @@ static void on_compare(struct timer *t)
 
 static void on_tick(struct timer *t)
 {
+    if (awaits_aside) flow__ask_pause();
     flow__clients_tick(container_of(t, struct flow_worker, tick)->worker);
 }
 

@@ -191,6 +191,11 @@ void flow__lineage_enter(uint64_t stream);
 const char *flow__lineage_guard(struct flow_changes *own, const struct flow_offer *offer);
 /* The same for the plan that follows the offer. */
 const char *flow__lineage_guard_plan(const struct flow_plan *plan);
+/* Returns true if these orders leave the node without slots, but with the keys of a group that it
+ * has left. */
+bool flow__lineage_is_leftover(const struct group_orders *o);
+/* Returns true once such keys have a safety copy. Call it again until then, on worker 0. */
+bool flow__lineage_keep_leftover(void);
 /* The stamp of a PONG on flow 0, and the stream in which it was sent. Only worker 0 uses these. */
 struct flow_echo {
     uint64_t stream, stamp;

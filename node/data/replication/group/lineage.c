@@ -203,6 +203,19 @@ const char *flow__lineage_guard_plan(const struct flow_plan *plan)
 
 /* ---- Keeping the files of data that is about to be replaced. */
 
+bool flow__lineage_is_leftover(const struct group_orders *o)
+{
+    return !o->has_slots && topo_cluster_equal(flows.lineage.cluster, o->cluster) &&
+           lineage_is_foreign(&flows.lineage, o->group) && cluster_keys() > 0;
+}
+
+bool flow__lineage_keep_leftover(void)
+{
+    struct lineage lineage;
+    flow__lineage(&lineage);
+    return node.workers[0]->shard.journal == NULL || aside_advance(&aside, ASIDE_FOREIGN, &lineage);
+}
+
 static bool is_part_of_offer(const struct flow_position *own, const struct flow_offer *offer)
 {
     bool forked = own->stream != 0 && own->stream == offer->fork.stream;

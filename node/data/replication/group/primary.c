@@ -138,6 +138,13 @@ static void begin_stream(void)
     flows.leads = true;
 }
 
+void flow__primary_resign(void)
+{
+    if (!flows.leads) return;
+    flows.leads = false;
+    reset_sources();
+}
+
 /* Applies new instructions from the control thread. A primary that was told to stop serving
  * (fenced) keeps its stream, because it may be told to resume and its in-flight commands still
  * complete. */
@@ -148,10 +155,7 @@ void flow__primary_obey(const struct group_orders *before)
     bool primary = o->role == GROUP_PRIMARY;
     bool needed = o->replicas_count > 0 || o->mode == TOPO_SYNC_FSYNC;
     bool same = o->history == flows.history && topo_id_equal(o->group, before->group);
-    if (flows.leads && (!same || o->role == GROUP_REPLICA || (primary && !needed))) {
-        flows.leads = false;
-        reset_sources();
-    }
+    if (!same || o->role == GROUP_REPLICA || (primary && !needed)) flow__primary_resign();
     remove_members(primary && flows.leads ? o->replicas_count : 0);
     if (!primary) return;
     bool begins = needed && !flows.leads;

@@ -71,6 +71,8 @@ void flow__align_if_shrunk(const struct flow_worker *fw);
 void flow__align_paused(struct worker *w);
 
 /* ---- The list of replicas and their handshakes (primary.c). */
+/* Ends this node's replication stream, if it leads one. Call it while the workers are paused. */
+void flow__primary_resign(void);
 /* Applies new instructions from the control thread. Call it while the workers are paused. */
 void flow__primary_obey(const struct group_orders *before);
 void flow__primary_paused(void);
