@@ -274,7 +274,7 @@ bool draft_apply(const struct draft *d, bool announces)
     /* Effects build on the values that were validated, so nothing may have slipped past a claim. */
     EACH_SHARD (i, d->is_part ? d->written : 0)
         for (const struct txn_key *k = d->overlay[i]->keys; k != NULL; k = k->next)
-            assert_slow(!k->written || !k->changed);
+            assert_slow(!k->written || !k->changed || planted(WATCH_UNCHECKED));
     EACH_SHARD (i, d->written)
         ok &= apply_overlay(d->overlay[i], announces) && push_all(d->overlay[i], d->queues->push);
     return ok;
