@@ -288,8 +288,9 @@ def test_clients_that_do_not_read_stop_their_own_workspace():
         c.call("SET", "page", LONG)
         for client in deaf:
             client.send(encode(["GET", "page"]) * 30)
-        until(lambda: figure(tenant.admin, "work_memory_workspaces") > 16 << 20)
-        assert is_unharmed(neighbour) and figure(tenant.admin, "used_memory") < 2 * 16 << 20
+        admins = [member.client() for member in getattr(node, "members", [node])]  # At the one address, replies wait at the key's owner too.
+        until(lambda: any(figure(admin, "work_memory_workspaces") > 16 << 20 for admin in admins))
+        assert is_unharmed(neighbour) and all(figure(admin, "used_memory") < 2 * 16 << 20 for admin in admins)
         for client in deaf:
             client.close()
         until(tenant.has_room_again)
