@@ -226,6 +226,8 @@ def test_every_moment_restores_through_failovers_of_unlike_members(mode, tmp_pat
                 moments.append(time.time())
                 mark()
                 lost.start()
+                in_sync(other)
+                mark()  # A replica that is promoted in the moment in which it catches up can leave a gap.
             for group in (other, other):
                 fail_over(group)
                 mark()
