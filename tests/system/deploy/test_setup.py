@@ -66,9 +66,10 @@ class Run:
 def fixture_start():
     """Provides a function that starts runs. They are stopped and their data removed whatever happens."""
     runs = []
+    admin_port = free_ports(6)  # Another job can take the default between the script's check and the node's start.
 
     def start(port, *words, **more):
-        runs.append(Run(port, *words, **more))
+        runs.append(Run(port, *words, MOON_ADMIN_PORT=str(admin_port), **more))
         return runs[-1]
 
     yield start
