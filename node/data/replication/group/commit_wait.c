@@ -235,7 +235,7 @@ void flow__clients_paused(bool began, bool ended)
     assert(workers_are_paused() && (!began || flows.leads));
     if (ended) term++;
     for (uint32_t i = 0; i < node.shards; i++) {
-        if (began && !ended) worker_each_conn(node.workers[i], commit_wait_if_in_flight, NULL);
+        if (began) worker_each_conn(node.workers[i], commit_wait_if_in_flight, NULL);
         commit_waits[i].news = true;
     }
 }

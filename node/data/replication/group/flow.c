@@ -233,7 +233,7 @@ static void take_orders(struct worker *w)
     flow__hold_keys(!primary || o->service != GROUP_SERVE || o->too_few);
     bool has_ended = !same_term(&before, o) || o->service == GROUP_REFUSE;
     flows.has_served = o->service == GROUP_SERVE || (flows.has_served && !has_ended);
-    flow__clients_paused(flows.leads && !led, has_ended);
+    flow__clients_paused(flows.leads && !led && before.role != GROUP_REPLICA, has_ended);
 }
 
 static void while_paused(struct worker *w)

@@ -216,8 +216,8 @@ void flow__want_fsync(uint32_t flow, uint64_t offset);
 /* Makes the workers check their waiting clients again. Any thread may call it. */
 void flow__wake_clients(void);
 void flow__clients_tick(struct worker *w);
-/* Called with the workers paused. The flags say whether this node began or stopped serving as
- * primary. */
+/* Called with the workers paused. `began`: a node that may have admitted writes alone now leads a
+ * stream. `ended`: its term is over. Both hold if it joins a cluster and gets a replica at once. */
 void flow__clients_paused(bool began, bool ended);
 void flow__clients_begin_iteration(struct worker *w);
 void flow__clients_stop(struct worker *w);

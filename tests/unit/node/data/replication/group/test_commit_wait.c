@@ -101,6 +101,7 @@ static int set_up(void **state)
     client = (struct conn){.worker = &paused_worker, .out.tag = MEM_TEST};
     flows.leads = true;
     flows.orders.mode = TOPO_SYNC;
+    flow_worker.applied[0] = 0;
     flows.slot_offset[SLOT] = flow_primary.sources[0].committed = 0;
     lease_until_ms = GROUP_LEASE_FOREVER;
     return 0;
@@ -123,6 +124,7 @@ static void admit_write(void)
 static void run_write(void)
 {
     flows.slot_offset[SLOT]++;
+    flow_worker.applied[0]++;
     client.pends_count--;
     buf_add(&client.out, REPLY, REPLY_BYTES);
 }
@@ -170,6 +172,19 @@ static void test_the_end_of_a_term_closes_a_connection_whose_write_is_in_flight(
     assert_true(client.flags & CONN_CLOSING);
 }
 
+static void test_a_write_admitted_alone_waits_although_the_stream_begins_in_a_new_term(void **state)
+{
+    (void)state;
+    client.last_spec = &(struct cmd_spec){.flags = CMD_WRITE};
+    client.pends_count++;
+    flow__clients_paused(true, true);
+    flow__clients_begin_iteration(&paused_worker);
+    run_write();
+    assert_int_equal(replies_that_may_leave(), 0);
+    flow_primary.sources[0].committed++;
+    assert_int_equal(replies_that_may_leave(), 1);
+}
+
 #define TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
 
 int main(void)
@@ -178,6 +193,7 @@ int main(void)
         TEST(test_a_write_in_flight_waits_although_the_replies_before_it_have_left),
         TEST(test_no_reply_of_a_term_that_has_ended_leaves),
         TEST(test_the_end_of_a_term_closes_a_connection_whose_write_is_in_flight),
+        TEST(test_a_write_admitted_alone_waits_although_the_stream_begins_in_a_new_term),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
