@@ -20,10 +20,7 @@ struct target { /* The strings in this struct are NULL unless given, and are nev
     const atomic_bool *gives_up;
 };
 #define TARGET_NO_DB UINT32_MAX
-#define TARGET_PRESET                                                                              \
-    {                                                                                              \
-        .db = TARGET_NO_DB, .timeout_s = 10                                                        \
-    }
+#define TARGET_PRESET {.db = TARGET_NO_DB, .timeout_s = 10}
 // clang-format off
 #define TARGET_DB_OPTION(t) {.letter = 'n', .name = "db", .kind = ARGS_U32, .target = &(t)->db, .max = 255, .help = "database (0)"}
 #define TARGET_TEXT(letter_, name_, field, value_, help_) {.letter = letter_, .name = name_, .kind = ARGS_TEXT, .target = &(field), .value = value_, .help = help_, .shared = true}

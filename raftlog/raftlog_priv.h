@@ -34,7 +34,7 @@ enum rl_guard {
     GUARD_LOST_PROMISES = 17,
 };
 #ifdef MOON_TEST
-#define guard_on(g) ((rl_guards_off >> (g)&1u) == 0)
+#define guard_on(g) ((rl_guards_off >> (g) & 1u) == 0)
 #else
 #define guard_on(g) true
 #endif

@@ -14,7 +14,7 @@ struct session {
     struct session_entry {
         uint64_t counter, index;
         uint32_t code;
-    } * entry; /* Up to RAFT_SESSION_WINDOW results, sorted by counter. */
+    } *entry; /* Up to RAFT_SESSION_WINDOW results, sorted by counter. */
 };
 struct sessions { /* A zeroed struct has no sessions. */
     struct session *at;

@@ -9,7 +9,7 @@
 struct counts {
     struct count {
         uint64_t hash, n;
-    } * all;
+    } *all;
     size_t mask;
 };
 

@@ -38,8 +38,7 @@ struct kind { /* A kind of value that not every Redis can load. */
     char name[16], example[48];
     uint64_t count;
 };
-struct export
-{
+struct export {
     const char *words[2];
     struct peer node;
     uint32_t reader; /* An enum reader. */

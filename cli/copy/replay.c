@@ -202,7 +202,7 @@ static void run_on_copies(struct replay *r, const struct bytes *argv, uint32_t a
 {
     const uint32_t *at = (const void *)r->keys.data;
     size_t count = COUNT_IN(uint32_t, &r->keys);
-    char(*names)[48] = mem_zalloc(MEM_CONN, count * sizeof *names);
+    char (*names)[48] = mem_zalloc(MEM_CONN, count * sizeof *names);
     r->args.len = 0;
     buf_add(&r->args, argv, argc * sizeof *argv);
     struct bytes *words = (void *)r->args.data;

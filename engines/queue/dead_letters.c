@@ -245,7 +245,7 @@ static const char *replay_entry(struct exec *x, struct bytes key, struct db_key 
     uint32_t count = 2 * it->pairs;
     if (!buf_try_room(room, count * (sizeof(struct bytes) + NUM_I64_TEXT_MAX))) return ERR_BUDGET;
     struct bytes *pairs = (void *)room->data;
-    char(*numbers)[NUM_I64_TEXT_MAX] = (void *)(pairs + count);
+    char (*numbers)[NUM_I64_TEXT_MAX] = (void *)(pairs + count);
     size_t bytes = 2 * key.len + MOVE_LOG_SLACK;
     for (uint32_t i = 0; i < count; i += 2) {
         stream_iter_pair(it, numbers[i], numbers[i + 1], &pairs[i], &pairs[i + 1]);

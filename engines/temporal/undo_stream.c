@@ -61,7 +61,7 @@ static void note_entry(struct noting *n, struct stream_iter *it)
     struct arena_mark mark = arena_mark(scratch);
     uint32_t count = 2 + 2 * it->pairs;
     struct bytes *args = arena_alloc(scratch, count * sizeof *args);
-    char(*numbers)[NUM_I64_TEXT_MAX] = arena_alloc(scratch, count * sizeof *numbers);
+    char (*numbers)[NUM_I64_TEXT_MAX] = arena_alloc(scratch, count * sizeof *numbers);
     args[0] = BYTES_LIT(NOTE_ENTRY);
     args[1] = VIEW(it->id);
     for (uint32_t i = 2; i < count; i += 2)
@@ -397,7 +397,7 @@ static bool add_kept(struct stream *to, struct stream_iter *it, struct buf *room
     if (stream_id_compare(it->id, to->last) <= 0) return true;
     room->len = 0;
     struct bytes *pairs = (void *)buf_room(room, count * (sizeof *pairs + NUM_I64_TEXT_MAX));
-    char(*numbers)[NUM_I64_TEXT_MAX] = (void *)(pairs + count);
+    char (*numbers)[NUM_I64_TEXT_MAX] = (void *)(pairs + count);
     for (size_t i = 0; i < count; i += 2)
         stream_iter_pair(it, numbers[i], numbers[i + 1], &pairs[i], &pairs[i + 1]);
     return stream_try_add(to, it->id, pairs, it->pairs);

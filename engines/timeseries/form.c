@@ -15,14 +15,8 @@ struct field {
     char kind; /* 'u' for a 64-bit integer, or 'd' for a double. */
     void *value;
 };
-#define WHOLE(v)                                                                                   \
-    {                                                                                              \
-        'u', &(v)                                                                                  \
-    }
-#define REAL(v)                                                                                    \
-    {                                                                                              \
-        'd', &(v)                                                                                  \
-    }
+#define WHOLE(v) {'u', &(v)}
+#define REAL(v) {'d', &(v)}
 
 static bool take_fields(struct rdb_in *in, const struct field *f, size_t count)
 {
@@ -127,15 +121,10 @@ struct stored_chunk {
 
 /* Values are stored as their bits. */
 #define CHUNK_FIELDS(c)                                                                            \
-    {                                                                                              \
-        WHOLE((c).size), WHOLE((c).count), WHOLE((c).bits), WHOLE((c).first.value),                \
-            WHOLE((c).first.time), WHOLE((c).last.time), WHOLE((c).distance),                      \
-            WHOLE((c).last.value), WHOLE((c).leading), WHOLE((c).trailing)                         \
-    }
-#define RAW_CHUNK_FIELDS(c)                                                                        \
-    {                                                                                              \
-        WHOLE((c).first.time), WHOLE((c).count), WHOLE((c).size)                                   \
-    }
+    {WHOLE((c).size),       WHOLE((c).count),     WHOLE((c).bits),     WHOLE((c).first.value),     \
+     WHOLE((c).first.time), WHOLE((c).last.time), WHOLE((c).distance), WHOLE((c).last.value),      \
+     WHOLE((c).leading),    WHOLE((c).trailing)}
+#define RAW_CHUNK_FIELDS(c) {WHOLE((c).first.time), WHOLE((c).count), WHOLE((c).size)}
 
 static bool loaded(struct rdb_in *in, enum rc rc)
 {

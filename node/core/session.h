@@ -72,6 +72,6 @@ extern const struct authority {
      * keys that begin with `scope`. */
     bool (*may_read)(uint16_t user, struct bytes scope, struct bytes name);
     void (*reset_denials)(void); /* Called by CONFIG RESETSTAT. */
-} * authority;
+} *authority;
 
 #endif

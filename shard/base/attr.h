@@ -13,7 +13,7 @@
 #define UNINITIALIZED __attribute__((uninitialized))
 #define likely(x) __builtin_expect(!!(x), 1)
 #define unlikely(x) __builtin_expect(!!(x), 0)
-#define container_of(ptr, type, member) ((type *)(void *)((char *)(ptr)-offsetof(type, member)))
+#define container_of(ptr, type, member) ((type *)(void *)((char *)(ptr) - offsetof(type, member)))
 #define COUNT_OF(a) (sizeof(a) / sizeof((a)[0]))
 
 #endif

@@ -396,7 +396,7 @@ static struct run *run_acquire(struct slab *s, uint32_t class)
                       .end = start + room / block_bytes * block_bytes,
                       .owner = s,
                       .dirty_tail = was_dirty,
-                      .class = (uint16_t) class};
+                      .class = (uint16_t)class};
     s->used_runs++;
     mem__count(MEM__SLAB_RUNS, RUN_BYTES);
     return r;
@@ -565,7 +565,7 @@ static void count_run(struct slab *s, struct chunk *c, uint32_t index)
  * blocks add up to. Nearly full runs are skipped, because they need too many moves. */
 static void choose_levels(struct slab *s)
 {
-    for (uint32_t class = 1; class < CLASS_COUNT; class ++) {
+    for (uint32_t class = 1; class < CLASS_COUNT; class++) {
         struct class_plan *plan = &s->plan[class];
         uint64_t spare = plan->free_blocks / (RUN_BYTES / (class * STEP_BYTES));
         for (uint32_t level = 0; level < FILL_LEVELS; level++) {
@@ -752,7 +752,7 @@ bool slab_release_step(void)
             run_clean(s, c, (uint32_t)__builtin_ctz(c->dirty));
         return true;
     }
-    for (uint32_t class = 1; class < CLASS_COUNT; class ++)
+    for (uint32_t class = 1; class < CLASS_COUNT; class++)
         if (release_tail(s->heads[class])) return true;
     return false;
 }
@@ -800,7 +800,7 @@ static COLD void *block_take_slow(struct slab *s, uint32_t class, bool may_refus
         p = r->fresh;
         r->fresh += class * STEP_BYTES;
     }
-    mem__count(MEM__SLAB, (int64_t) class * STEP_BYTES);
+    mem__count(MEM__SLAB, (int64_t)class * STEP_BYTES);
     return p;
 }
 
@@ -818,7 +818,7 @@ HOT_INLINE void *block_take(struct slab *s, size_t bytes, bool may_refuse)
         return block_take_slow(s, class, may_refuse);
     }
     r->used++;
-    mem__count(MEM__SLAB, (int64_t) class * STEP_BYTES);
+    mem__count(MEM__SLAB, (int64_t)class * STEP_BYTES);
     return p;
 }
 
@@ -833,7 +833,7 @@ HOT_INLINE void block_give(struct slab *s, void *p, size_t bytes)
     assert(r->used > 0);
     *(void **)p = r->free;
     r->free = p;
-    mem__count(MEM__SLAB, -(int64_t) class * STEP_BYTES);
+    mem__count(MEM__SLAB, -(int64_t)class * STEP_BYTES);
     if (unlikely(!r->listed)) list_link(s, r);
     if (unlikely(--r->used == 0)) run_emptied(s, r);
 }

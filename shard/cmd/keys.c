@@ -659,14 +659,8 @@ static void run_object_tier(struct exec *x)
 #define OBJECT_KEY .keys = {2, 2, 1}, .spread = SPREAD_KEY, .key_flags = KEY_RO
 #define SUM_TIPS "request_policy:multi_shard response_policy:agg_sum"
 #define EXPIRE_HISTORY "7.0.0:Added options: `NX`, `XX`, `GT` and `LT`."
-#define FROM_KEY(how)                                                                              \
-    {                                                                                              \
-        .flags = (how), .begin_index = 1, .step = 1                                                \
-    }
-#define TO_KEY(how)                                                                                \
-    {                                                                                              \
-        .flags = (how), .begin_index = 2, .step = 1                                                \
-    }
+#define FROM_KEY(how) {.flags = (how), .begin_index = 1, .step = 1}
+#define TO_KEY(how) {.flags = (how), .begin_index = 2, .step = 1}
 
 static const struct cmd_key_spec copy_keys[] = {FROM_KEY(KEY_RO | KEY_ACCESS),
                                                 TO_KEY(KEY_OW | KEY_UPDATE)};

@@ -22,7 +22,7 @@ enum scan_option {
     SCAN_NOVALUES = 2,
     SCAN_NOSCORES = 4,
     SCAN_BLESSED = 8 /* This is no option: the command wants only blessed keys. */
-};                   /* The options that a command takes besides MATCH and COUNT. */
+}; /* The options that a command takes besides MATCH and COUNT. */
 
 /* A position in a table means something only to the process whose hash function has ordered it. So in a
  * cluster, where a key can get another server unseen by its client, a cursor has the tag of its process. Any

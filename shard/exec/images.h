@@ -28,7 +28,7 @@ extern const struct image_judge {
     /* Returns false if there is surely room for the history of deleting all keys of the workspace. It is
      * quick, whereas adding up their images holds the shards. */
     bool (*may_outgrow)(const struct shard *s, struct bytes scope);
-} * _Atomic image_judge;
+} *_Atomic image_judge;
 
 /* For a command that changes keys which its arguments do not name. The first adds the image that a
  * deletion of one needs. If they do not fit, the second returns the error, and the third replies it

@@ -358,7 +358,7 @@ static void visit_entry(struct bytes key, struct stream_iter *it, log_entry_visi
     uint32_t count = 2 + 2 * it->pairs;
     size_t bytes = count * (sizeof(struct bytes) + NUM_I64_TEXT_MAX);
     struct bytes *words = mem_alloc(MEM_JOURNAL, bytes);
-    char(*numbers)[NUM_I64_TEXT_MAX] = (void *)(words + count);
+    char (*numbers)[NUM_I64_TEXT_MAX] = (void *)(words + count);
     words[0] = key;
     words[1] = id_in(id, it->id);
     for (uint32_t i = 2; i < count; i += 2)

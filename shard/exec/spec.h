@@ -355,8 +355,8 @@ struct cmd_spec {
     void (*follow)(struct call *c, struct session *s);
     const char *group; /* The documentation group: "string", "generic", "connection", … */
     const char *since, *complexity, *summary;
-    const char *syntax; /* As redis-cli shows it: "key value [NX | XX] [GET] [EX seconds | …]". */
-    const char *tips;   /* The command tips of COMMAND INFO, separated by spaces, or NULL. */
+    const char *syntax;  /* As redis-cli shows it: "key value [NX | XX] [GET] [EX seconds | …]". */
+    const char *tips;    /* The command tips of COMMAND INFO, separated by spaces, or NULL. */
     const char *history; /* Lines such as "6.2.0:Added the `GET` option.", or NULL. */
 };
 

@@ -40,8 +40,8 @@ void *reply_bulk_space(struct reply *r, size_t len);
 void reply_null(struct reply *r);       /* Writes "$-1" in RESP2 and "_" in RESP3. */
 void reply_null_array(struct reply *r); /* Writes "*-1" in RESP2 and "_" in RESP3. */
 void reply_array(struct reply *r, int64_t count);
-void reply_map(struct reply *r, int64_t pairs); /* In RESP2 this is an array of 2 × pairs items. */
-void reply_set(struct reply *r, int64_t count); /* In RESP2 this is an array. */
+void reply_map(struct reply *r, int64_t pairs);  /* In RESP2 this is an array of 2 × pairs items. */
+void reply_set(struct reply *r, int64_t count);  /* In RESP2 this is an array. */
 void reply_push(struct reply *r, int64_t count); /* In RESP2 this is an array. */
 /* In RESP2 this is a bulk string from num_format_double(). */
 void reply_double(struct reply *r, double v);

@@ -7,7 +7,7 @@
 #include "shard/sample/sample_priv.h"
 
 #define YEAR_MS INT64_C(31557600000)
-#define MS_OF_YEAR(year) (((int64_t)(year)-1970) * YEAR_MS)
+#define MS_OF_YEAR(year) (((int64_t)(year) - 1970) * YEAR_MS)
 
 enum statement { CITIES, COMPANIES, PEOPLE, LIVES_IN, WORKS_AT, KNOWS, MENTORS, OWNS, STATEMENTS };
 static const char *const statements[STATEMENTS] = {

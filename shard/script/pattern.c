@@ -95,7 +95,7 @@ static bool is_in_set(int c, const char *p, const char *last)
     }
     for (; p < last; p++) {
         if (*p == '%') {
-            if (is_of_class(c, (uint8_t) * ++p)) return found;
+            if (is_of_class(c, (uint8_t)*++p)) return found;
         } else if (p[1] == '-' && p + 2 < last) {
             if ((uint8_t)*p <= c && c <= (uint8_t)p[2]) return found;
             p += 2;

@@ -96,7 +96,8 @@ ssize_t pwritev2(int fd, const struct iovec *iov, int count, off_t offset, int f
 {
     static ssize_t (*real)(int, const struct iovec *, int, off_t, int);
     if (real == NULL)
-        real = (ssize_t(*)(int, const struct iovec *, int, off_t, int))dlsym(RTLD_NEXT, "pwritev2");
+        real =
+            (ssize_t (*)(int, const struct iovec *, int, off_t, int))dlsym(RTLD_NEXT, "pwritev2");
     return fails(fd, flags & RWF_DSYNC) ? -1 : real(fd, iov, count, offset, flags);
 }
 
@@ -104,14 +105,14 @@ ssize_t pwritev(int fd, const struct iovec *iov, int count, off_t offset)
 {
     static ssize_t (*real)(int, const struct iovec *, int, off_t);
     if (real == NULL)
-        real = (ssize_t(*)(int, const struct iovec *, int, off_t))dlsym(RTLD_NEXT, "pwritev");
+        real = (ssize_t (*)(int, const struct iovec *, int, off_t))dlsym(RTLD_NEXT, "pwritev");
     return fails(fd, 0) ? -1 : real(fd, iov, count, offset);
 }
 
 ssize_t write(int fd, const void *data, size_t len)
 {
     static ssize_t (*real)(int, const void *, size_t);
-    if (real == NULL) real = (ssize_t(*)(int, const void *, size_t))dlsym(RTLD_NEXT, "write");
+    if (real == NULL) real = (ssize_t (*)(int, const void *, size_t))dlsym(RTLD_NEXT, "write");
     return fails(fd, 0) ? -1 : real(fd, data, len);
 }
 

@@ -49,7 +49,9 @@ struct operation {
     struct buf entry; /* the encoded topology entry */
     bool resolved;
     /* The second proposal deliberately repeats the first on another node. */
-    struct proposal try[2];
+    struct proposal
+    try
+        [2];
 };
 struct client {
     uint64_t next_counter, resolved;

@@ -712,9 +712,9 @@ static void move_slot(void)
     log_slots(to, (uint8_t)(1 << slot));
     while (to->tail_count > 0)
         replicate(to);
-    from->owns &= (uint8_t) ~(1 << slot);
+    from->owns &= (uint8_t)~(1 << slot);
     from->let_go |= (uint8_t)(1 << slot);
-    to->let_go &= (uint8_t) ~(1 << slot);
+    to->let_go &= (uint8_t)~(1 << slot);
     to->owns |= (uint8_t)(1 << slot);
     w.former_owner[slot] = from;
     w.owner[slot] = to->group;

@@ -4,10 +4,7 @@
 #include <stddef.h>
 
 #define BEGINNING (60 * SECOND)
-#define SETTING(name)                                                                              \
-    {                                                                                              \
-#name, offsetof(struct weather, name)                                                      \
-    }
+#define SETTING(name) {#name, offsetof(struct weather, name)}
 
 /* Forgets how the driver has started up, which depends on its caches and its paths. */
 API void sim_begin(void)

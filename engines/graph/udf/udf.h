@@ -20,7 +20,7 @@ extern const struct gudf_source {
     uint64_t (*version)(void);
     bool (*has)(struct bytes function);
     void (*each)(gudf_visit *visit, void *arg); /* `visit` runs under a lock. */
-} * gudf_source;
+} *gudf_source;
 
 /* The built-in function that implements a call of `library.name(…)`. Its first argument is that
  * name. */

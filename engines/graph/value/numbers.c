@@ -90,7 +90,7 @@ GFUNCTION(fn_random_uuid)
     text[14] = 4;                  /* The UUID's version. */
     text[19] = (text[19] & 3) | 8; /* The UUID's variant. */
     for (size_t i = 0; i < sizeof text; i++)
-        text[i] = (uint8_t) "0123456789abcdef"[text[i] & 15];
+        text[i] = (uint8_t)"0123456789abcdef"[text[i] & 15];
     text[8] = text[13] = text[18] = text[23] = '-';
     return gctx_work(c, 30) && gv__make(c, GV_STRING, bytes_view(text, sizeof text), out);
 }

@@ -54,7 +54,7 @@ static int32_t read_clock(char **at)
 static void skip_abbreviation(char **at)
 {
     if (**at == '<') *at += strcspn(*at, ">");
-    while (**at == '>' || isalpha((uint8_t) * *at))
+    while (**at == '>' || isalpha((uint8_t)**at))
         ++*at;
 }
 

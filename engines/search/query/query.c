@@ -713,8 +713,8 @@ static struct node *read_comparison(struct parser *p, struct args fields)
     n->range = r;
     if (!differs) return n;
     struct node *not = make(p, NODE_NOT, fields);
-    if (not != NULL) not ->kids = n;
-    return not ;
+    if (not != NULL) not->kids = n;
+    return not;
 }
 
 /* ---- @field */

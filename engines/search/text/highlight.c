@@ -22,7 +22,7 @@ struct highlighter {
 
 static int compare_addresses(const void *a, const void *b)
 {
-    uintptr_t x = (uintptr_t) * (struct term *const *)a, y = (uintptr_t) * (struct term *const *)b;
+    uintptr_t x = (uintptr_t)*(struct term *const *)a, y = (uintptr_t)*(struct term *const *)b;
     return (x > y) - (x < y);
 }
 

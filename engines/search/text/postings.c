@@ -191,11 +191,11 @@ HOT_INLINE uint64_t head_of(const struct posting *new, uint32_t last)
 HOT_INLINE uint32_t record_bytes(const struct posting *new, uint32_t last)
 {
     bool is_wide = new->fields > UINT64_MAX;
-    uint64_t fields = is_wide ? WIDE_FIELDS : (uint64_t) new->fields - 1;
+    uint64_t fields = is_wide ? WIDE_FIELDS : (uint64_t)new->fields - 1;
     return varint_len(head_of(new, last)) + (new->tf != 1 ? varint_len(new->tf - 1) : 0) +
            (new->fields != 1 ? varint_len(fields) : 0) +
            (is_wide ? (uint32_t)sizeof new->fields : 0) + varint_len(new->places.len) +
-           (uint32_t) new->places.len;
+           (uint32_t)new->places.len;
 }
 
 /* The tail must have room for the record. */
@@ -207,7 +207,7 @@ HOT_INLINE void add_record(struct postings *p, const struct posting *new)
     bool is_wide = new->fields > UINT64_MAX;
     uint8_t *to = varint_put(p->tail + p->tail_len, head_of(new, p->last));
     if (new->tf != 1) to = varint_put(to, new->tf - 1);
-    if (new->fields != 1) to = varint_put(to, is_wide ? WIDE_FIELDS : (uint64_t) new->fields - 1);
+    if (new->fields != 1) to = varint_put(to, is_wide ? WIDE_FIELDS : (uint64_t)new->fields - 1);
     if (unlikely(is_wide)) to = mempcpy(to, &new->fields, sizeof new->fields);
     p->tail_len = (uint32_t)(places_put(to, new->places) - p->tail);
     p->last = new->doc;

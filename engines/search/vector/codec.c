@@ -86,7 +86,7 @@ static struct rotation {
     uint64_t seed;
     uint32_t width, users;
     float *signs;
-} * rotations;
+} *rotations;
 static pthread_mutex_t rotations_lock = PTHREAD_MUTEX_INITIALIZER;
 
 static void take_signs(struct codec *c, uint64_t seed)

@@ -21,8 +21,8 @@ enum head_flag {
     HEAD_MAY_BLOCK = 1 << 4, /* The items read offloaded values at once, instead of STATUS_COLD. */
     /* The items run on the draft of the peer's open TXN, and there is no part. */
     HEAD_IN_TXN = 1 << 5,
-    HEAD_OF_CLIENT =
-        1 << 6, /* That TXN is a client's on the same worker. `id` has its id and index. */
+    HEAD_OF_CLIENT = 1
+        << 6, /* That TXN is a client's on the same worker. `id` has its id and index. */
     /* The claims are for the peer's next requests. With HEAD_PEEKS, from LEVEL_0_4 on, the reads are a batch's. */
     HEAD_PIPELINE = 1 << 7,
 };

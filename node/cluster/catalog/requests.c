@@ -8,10 +8,7 @@
 #include "node/core/commands.h"
 #include "node/requests/dispatch/dispatch.h"
 
-#define DATA(planner_)                                                                             \
-    {                                                                                              \
-        .plan = (planner_), .is_data = true                                                        \
-    }
+#define DATA(planner_) {.plan = (planner_), .is_data = true}
 
 static const struct rule {
     const char *command, *sub;

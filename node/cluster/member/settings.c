@@ -23,7 +23,7 @@ static bool parse_bus_bind(struct bytes text, bool apply, const char **error_out
 
 static void print_bus_bind(struct buf *out)
 {
-    config__print_addresses(out, (const char(*)[64])cluster_opts.bus_bind,
+    config__print_addresses(out, (const char (*)[64])cluster_opts.bus_bind,
                             cluster_opts.bus_bind_count);
 }
 

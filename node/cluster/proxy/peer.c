@@ -117,8 +117,8 @@ enum session_option {
     OPTION_STANDALONE = 1 << 20, /* The client's address passes for one Redis. */
     /* The client's node takes back a request that needs other nodes. A member of 0.3 does not. */
     OPTION_TAKES_BACK = 1 << 21,
-    OPTION_COORDINATES =
-        1 << 22, /* The request has been taken back, and this is the client's node. */
+    OPTION_COORDINATES = 1
+        << 22, /* The request has been taken back, and this is the client's node. */
     OPTION_KEEPS_READS = 1 << 23, /* Reads leave receipts too. */
 };
 

@@ -114,8 +114,8 @@ enum job_flag {
     JOB_UNWATCH = 1 << 7, /* The other node first drops the client's earlier WATCH. */
     /* The request also runs on this node, and on the other replicas that answer. */
     JOB_OWN_NODE = 1 << 8,
-    JOB_AS_NODE =
-        1 << 10, /* The commands are this node's own, and need none of the user's rights. */
+    JOB_AS_NODE = 1
+        << 10, /* The commands are this node's own, and need none of the user's rights. */
     JOB_ONE_NODE_EACH = 1 << 11, /* Each node answers only for itself, and asks no other node. */
     /* The request is valid only on the channel that carries the client's TXN. */
     JOB_IN_TXN = 1 << 12,
@@ -129,8 +129,8 @@ enum job_flag {
     /* If the request writes, it leaves a receipt (node/requests/dispatch/receipt.h). Each of its commands must
      * have a reply. */
     JOB_HAS_RECEIPT = 1 << 19,
-    JOB_TAKEN_BACK =
-        1 << 20, /* The request needs several nodes after all, so this one commits it. */
+    JOB_TAKEN_BACK = 1
+        << 20, /* The request needs several nodes after all, so this one commits it. */
     JOB_UNTRACKED = 1 << 21, /* The client tracks keys, but will not cache this reply. */
     JOB_WRITES = 1 << 22,
     JOB_ASKS = 1 << 23,      /* Its owner is a struct everywhere. */

@@ -14,10 +14,7 @@ enum derived_category {
 
 /* Defines the category of a command family, which holds the commands whose spec has this
  * `group`. A new family takes the next number. */
-#define FAMILY(number, name, group)                                                                \
-    {                                                                                              \
-        (uint64_t)1 << (32 + (number)), "@" name, group                                            \
-    }
+#define FAMILY(number, name, group) {(uint64_t)1 << (32 + (number)), "@" name, group}
 
 const struct acl_category acl_categories[] = {
     {ACL_KEYSPACE, "@keyspace", NULL},

@@ -43,17 +43,25 @@ static void print_percentiles(struct buf *out)
 }
 
 #define FROM(n, kind, preset_, ...)                                                                \
-    {                                                                                              \
-        .name = n, .type = CONFIG_I64, LIVE, .preset = preset_,                                    \
-        .target = &slowlog_opts.from[kind], .min = -1, .max = INT64_MAX, .applied = slowlog_apply, \
-        __VA_ARGS__                                                                                \
-    }
+    {.name = n,                                                                                    \
+     .type = CONFIG_I64,                                                                           \
+     LIVE,                                                                                         \
+     .preset = preset_,                                                                            \
+     .target = &slowlog_opts.from[kind],                                                           \
+     .min = -1,                                                                                    \
+     .max = INT64_MAX,                                                                             \
+     .applied = slowlog_apply,                                                                     \
+     __VA_ARGS__}
 #define MAX_LEN(n, kind, ...)                                                                      \
-    {                                                                                              \
-        .name = n, .type = CONFIG_I64, LIVE, .preset = "128",                                      \
-        .target = &slowlog_opts.max_len[kind], .max = INT64_MAX, .wide = true,                     \
-        .applied = apply_slowlog_len, __VA_ARGS__                                                  \
-    }
+    {.name = n,                                                                                    \
+     .type = CONFIG_I64,                                                                           \
+     LIVE,                                                                                         \
+     .preset = "128",                                                                              \
+     .target = &slowlog_opts.max_len[kind],                                                        \
+     .max = INT64_MAX,                                                                             \
+     .wide = true,                                                                                 \
+     .applied = apply_slowlog_len,                                                                 \
+     __VA_ARGS__}
 
 // clang-format off
 static const struct directive rows[] = {

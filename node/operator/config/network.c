@@ -46,7 +46,7 @@ static bool parse_bind(struct bytes text, bool apply, const char **error_out)
 
 static void print_bind(struct buf *out)
 {
-    config__print_addresses(out, (const char(*)[64])config.bind, config.bind_count);
+    config__print_addresses(out, (const char (*)[64])config.bind, config.bind_count);
 }
 
 /* ---- client-output-buffer-limit */

@@ -9,7 +9,7 @@
 static struct rename {
     struct buf from, to;
     char where[256];
-} * all;
+} *all;
 static uint32_t count;
 
 void config__take_rename(const struct bytes *words, int n, const char *where)

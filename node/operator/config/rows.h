@@ -133,53 +133,49 @@ void config__add_reason(struct buf *why, const char *where, const char *fmt, ...
 #define I32 0, INT32_MAX
 #define I64 0, INT64_MAX
 #define BOOL(n, field, preset_, ...)                                                               \
-    {                                                                                              \
-        .name = n, .type = CONFIG_BOOL, .preset = preset_, .target = &field, __VA_ARGS__           \
-    }
+    {.name = n, .type = CONFIG_BOOL, .preset = preset_, .target = &field, __VA_ARGS__}
 #define U32(n, field, preset_, lo, hi, ...)                                                        \
-    {                                                                                              \
-        .name = n, .type = CONFIG_U32, .preset = preset_, .target = &field, .min = lo, .max = hi,  \
-        __VA_ARGS__                                                                                \
-    }
+    {.name = n,                                                                                    \
+     .type = CONFIG_U32,                                                                           \
+     .preset = preset_,                                                                            \
+     .target = &field,                                                                             \
+     .min = lo,                                                                                    \
+     .max = hi,                                                                                    \
+     __VA_ARGS__}
 #define SIZE(n, field, preset_, lo, hi, ...)                                                       \
-    {                                                                                              \
-        .name = n, .type = CONFIG_SIZE, .preset = preset_, .target = &field, .min = lo, .max = hi, \
-        __VA_ARGS__                                                                                \
-    }
+    {.name = n,                                                                                    \
+     .type = CONFIG_SIZE,                                                                          \
+     .preset = preset_,                                                                            \
+     .target = &field,                                                                             \
+     .min = lo,                                                                                    \
+     .max = hi,                                                                                    \
+     __VA_ARGS__}
 #define TEXT(n, field, preset_, ...)                                                               \
-    {                                                                                              \
-        .name = n, .type = CONFIG_STRING, .preset = preset_, .target = field, .cap = sizeof field, \
-        __VA_ARGS__                                                                                \
-    }
+    {.name = n,                                                                                    \
+     .type = CONFIG_STRING,                                                                        \
+     .preset = preset_,                                                                            \
+     .target = field,                                                                              \
+     .cap = sizeof field,                                                                          \
+     __VA_ARGS__}
 #define ENUM(n, field, names_, preset_, ...)                                                       \
-    {                                                                                              \
-        .name = n, .type = CONFIG_ENUM, .preset = preset_, .target = &field, .names = names_,      \
-        __VA_ARGS__                                                                                \
-    }
+    {.name = n,                                                                                    \
+     .type = CONFIG_ENUM,                                                                          \
+     .preset = preset_,                                                                            \
+     .target = &field,                                                                             \
+     .names = names_,                                                                              \
+     __VA_ARGS__}
 /* These rows have no target, and by default no effect. FLAG is yes or no, NUMBER and BYTES have
  * bounds, CHOICE has names, and WORDS is a text. */
-#define FLAG(n, preset_, ...)                                                                      \
-    {                                                                                              \
-        .name = n, .type = CONFIG_BOOL, .preset = preset_, __VA_ARGS__                             \
-    }
+#define FLAG(n, preset_, ...) {.name = n, .type = CONFIG_BOOL, .preset = preset_, __VA_ARGS__}
 #define NUMBER_(n, preset_, lo, hi, ...)                                                           \
-    {                                                                                              \
-        .name = n, .type = CONFIG_I64, .preset = preset_, .min = lo, .max = hi, __VA_ARGS__        \
-    }
+    {.name = n, .type = CONFIG_I64, .preset = preset_, .min = lo, .max = hi, __VA_ARGS__}
 #define NUMBER(n, preset_, ...) NUMBER_(n, preset_, __VA_ARGS__)
 #define BYTES_(n, preset_, lo, hi, ...)                                                            \
-    {                                                                                              \
-        .name = n, .type = CONFIG_SIZE, .preset = preset_, .min = lo, .max = hi, __VA_ARGS__       \
-    }
+    {.name = n, .type = CONFIG_SIZE, .preset = preset_, .min = lo, .max = hi, __VA_ARGS__}
 #define BYTES(n, preset_, ...) BYTES_(n, preset_, __VA_ARGS__)
 #define CHOICE(n, names_, preset_, ...)                                                            \
-    {                                                                                              \
-        .name = n, .type = CONFIG_ENUM, .preset = preset_, .names = names_, __VA_ARGS__            \
-    }
-#define WORDS(n, preset_, ...)                                                                     \
-    {                                                                                              \
-        .name = n, .type = CONFIG_STRING, .preset = preset_, __VA_ARGS__                           \
-    }
+    {.name = n, .type = CONFIG_ENUM, .preset = preset_, .names = names_, __VA_ARGS__}
+#define WORDS(n, preset_, ...) {.name = n, .type = CONFIG_STRING, .preset = preset_, __VA_ARGS__}
 /* Options that a row may add. */
 #define LIVE .mode = MODE_LIVE
 #define START .mode = MODE_START

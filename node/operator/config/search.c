@@ -5,10 +5,13 @@
 #include "node/operator/config/rows.h"
 
 #define SETTING(n, field, preset_, lo, hi)                                                         \
-    {                                                                                              \
-        .name = n, .type = CONFIG_I64, LIVE, .preset = preset_, .target = &search_settings.field,  \
-        .min = lo, .max = hi                                                                       \
-    }
+    {.name = n,                                                                                    \
+     .type = CONFIG_I64,                                                                           \
+     LIVE,                                                                                         \
+     .preset = preset_,                                                                            \
+     .target = &search_settings.field,                                                             \
+     .min = lo,                                                                                    \
+     .max = hi}
 
 NAMES(on_timeout, {"fail", ON_TIMEOUT_FAIL}, {"return", ON_TIMEOUT_RETURN});
 NAMES(scorers, {"BM25STD", TEXT_BM25STD}, {"BM25STD.TANH", TEXT_BM25STD_TANH}, {"BM25", TEXT_BM25},

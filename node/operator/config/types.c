@@ -5,10 +5,14 @@
 
 /* Redis accepts larger numbers than the 32-bit fields hold, so these rows are `wide`. */
 #define LIMIT(n, alias_, type_, field, preset_)                                                    \
-    {                                                                                              \
-        .name = n, .alias = alias_, .type = type_, .mode = MODE_LIVE, .preset = preset_,           \
-        .target = &type_limits.field, .max = INT64_MAX, .wide = true                               \
-    }
+    {.name = n,                                                                                    \
+     .alias = alias_,                                                                              \
+     .type = type_,                                                                                \
+     .mode = MODE_LIVE,                                                                            \
+     .preset = preset_,                                                                            \
+     .target = &type_limits.field,                                                                 \
+     .max = INT64_MAX,                                                                             \
+     .wide = true}
 
 // clang-format off
 static const struct directive rows[] = {

@@ -16,7 +16,7 @@ static bool parse_bind(struct bytes text, bool apply, const char **error_out)
 
 static void print_bind(struct buf *out)
 {
-    config__print_addresses(out, (const char(*)[64])http_opts.bind, http_opts.bind_count);
+    config__print_addresses(out, (const char (*)[64])http_opts.bind, http_opts.bind_count);
 }
 
 static bool check_origins(struct bytes text, const char **error_out)

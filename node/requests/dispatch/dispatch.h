@@ -121,7 +121,7 @@ void dispatch_ask_engines(struct call *c, const struct engine *engine, struct by
 extern const struct effect_feed {
     void (*flush)(void);
     void (*publish)(bool sharded, struct bytes channel, struct bytes message);
-} * dispatch_feed;
+} *dispatch_feed;
 static inline void dispatch_flush_feed(void)
 {
     if (unlikely(dispatch_feed != NULL)) dispatch_feed->flush();

@@ -56,10 +56,7 @@ struct shelf {
     _Alignas(64) pthread_rwlock_t lock;
     struct names names;
 };
-#define SHELF                                                                                      \
-    {                                                                                              \
-        .lock = PTHREAD_RWLOCK_INITIALIZER                                                         \
-    }
+#define SHELF {.lock = PTHREAD_RWLOCK_INITIALIZER}
 static struct shelf shelves[CHANNEL_KINDS][SHELVES] = {
     [0 ... CHANNEL_KINDS - 1] = {[0 ... SHELVES - 1] = SHELF}};
 static _Atomic uint64_t totals[CHANNEL_KINDS]; /* Number of names in the registry. */

@@ -27,7 +27,7 @@ struct ledger { /* A hash table by channel, with linear probing. */
         struct ticket last;
         uint64_t seen_ms;
         uint64_t unknown; /* On a replica: the highest serial number whose reply it lacks. */
-    } * entries;
+    } *entries;
     uint32_t count, capacity;
 };
 struct reply_head { /* The reply's bytes follow. */

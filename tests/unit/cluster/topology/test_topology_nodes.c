@@ -196,7 +196,7 @@ static void test_absorb(void **state)
     ok(&w, SLOT_ASSIGN, .ranges = R({100, 199}), .ranges_count = 1, .expect_owner = gid(1));
     refuse(&w, "node " N2 " is of this cluster", ABSORB, .node = info(2, 1), .group = gid(2),
            .mode = TOPO_ASYNC, .min_isr = 1, .from_cluster = {{1, 2, 3}});
-#define FROM .from_cluster = { {7} }
+#define FROM .from_cluster = {{7}}
 #define GROUP2 .group = gid(2), .mode = TOPO_ASYNC, .min_isr = 1
     refuse(&w, "node " N1 " is known already", ABSORB, .node = info(1, 2), GROUP2, FROM);
     refuse(&w, "group " G1 " exists already", ABSORB, .node = info(2, 1), .group = gid(1),

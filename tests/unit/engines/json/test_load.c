@@ -74,7 +74,7 @@ static void test_pieces_give_what_the_whole_gives(void **state)
         struct buf text = {.tag = MEM_EXEC}, stored = text;
         rng_seed(&rng, seed);
         draw_value(&text, TEXT_BYTES, 0);
-        uint8_t damage = (uint8_t) "[]{},:\"\\ 1"[rng_below(&rng, 10)];
+        uint8_t damage = (uint8_t)"[]{},:\"\\ 1"[rng_below(&rng, 10)];
         if (seed % FORMS == BAD_TEXT) text.data[rng_below(&rng, text.len)] = damage;
         rdb_compression = seed % 2 == 0;
         rdb_add_text(&stored, buf_bytes(&text));

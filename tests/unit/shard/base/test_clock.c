@@ -65,7 +65,7 @@ static int64_t fixed_wall(void *ctx)
 
 static uint64_t fixed_mono(void *ctx)
 {
-    return (uint64_t) * (int64_t *)ctx * 2;
+    return (uint64_t)*(int64_t *)ctx * 2;
 }
 
 static void test_a_clock_is_a_table(void **state)

@@ -156,13 +156,13 @@ static void test_one_block_touches_one_page(void **state)
     struct slab *former = slab_use(s);
     void *blocks[CLASS_COUNT];
     uint64_t before = mem_rss_bytes();
-    for (uint32_t class = 1; class < CLASS_COUNT; class ++) {
+    for (uint32_t class = 1; class < CLASS_COUNT; class++) {
         blocks[class] = slab_alloc(class * STEP_BYTES);
         memset(blocks[class], 1, class * STEP_BYTES);
     }
     uint64_t pages = (mem_rss_bytes() - before) / 4096;
     assert_true(pages < CLASS_COUNT + 64); /* The margin allows for the test's own page faults. */
-    for (uint32_t class = 1; class < CLASS_COUNT; class ++) {
+    for (uint32_t class = 1; class < CLASS_COUNT; class++) {
         slab_free(blocks[class], class * STEP_BYTES);
     }
     check_set(s);

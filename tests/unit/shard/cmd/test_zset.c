@@ -67,7 +67,7 @@ static void expect_encoding(struct fixture *f, const char *key, const char *enco
 static void fill(struct fixture *f, const char *key, int first, int count)
 {
     size_t texts = (size_t)count * 2;
-    char(*text)[16] = mem_alloc(MEM_TEST, texts * sizeof *text);
+    char (*text)[16] = mem_alloc(MEM_TEST, texts * sizeof *text);
     struct bytes *argv = mem_alloc(MEM_TEST, (texts + 2) * sizeof *argv);
     argv[0] = BYTES_LIT("ZADD");
     argv[1] = bytes_of(key);

@@ -19,10 +19,7 @@ struct case_of_redis {
 #endif
 
 /* An expected error is written only up to the point where Redis appends the script's name. */
-#define CASE(script, reply)                                                                        \
-    {                                                                                              \
-        script, reply, sizeof(reply) - 1                                                           \
-    }
+#define CASE(script, reply) {script, reply, sizeof(reply) - 1}
 
 int cases_set_up(void **state);
 int cases_tear_down(void **state);

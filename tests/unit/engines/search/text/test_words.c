@@ -143,7 +143,7 @@ static void test_any_bytes(void **state)
     (void)state;
     static const char *const pieces[] = {"a",        "Zz", " ",        "\\", "-",    "é",
                                          "東",       "京", "、",       "ﷺ",  "\xff", "\xe3\x81",
-                                         "\xf0\x9f", "😀",  "\xc2\xad", "İ",  "_",    "9"};
+                                         "\xf0\x9f", "😀", "\xc2\xad", "İ",  "_",    "9"};
     struct rng rng;
     rng_seed(&rng, 1);
     for (uint32_t round = 0; round < draws_of(40000); round++) {
@@ -187,7 +187,7 @@ static void test_ascii(void **state)
         uint32_t len = (uint32_t)rng_below(&rng, sizeof text),
                  seldom = 2 + (uint32_t)rng_below(&rng, 60);
         for (uint32_t i = 0; i < len; i++) {
-            text[i] = (uint8_t) "azAZ09_mM5"[rng_below(&rng, 10)];
+            text[i] = (uint8_t)"azAZ09_mM5"[rng_below(&rng, 10)];
             if (rng_below(&rng, seldom) == 0) text[i] = (uint8_t)rng_below(&rng, 127);
             if (text[i] == '\\') text[i] = '@';
         }
