@@ -77,6 +77,10 @@ export CCACHE_DEPEND ?= 1
 # Python sets a locale for its children, so the builds of tests/run would otherwise share nothing with those made by hand.
 export CCACHE_SLOPPINESS ?= locale
 
+# Moon is C23. The package, the image and the ARM build use Debian 12's GCC 12, and the fuzzers its clang 14. Those know only a
+# draft under its old name, so the sources keep to what that has.
+STD := -std=$(if $(shell $(CC) -std=gnu23 -E -x c /dev/null 2>/dev/null),gnu23,gnu2x)
+
 # These warnings are on in every build. They are errors only with WERROR or CI.
 WARN := -Wall -Wextra -Wshadow -Wconversion -Wvla -Walloca -Wformat=2 -Wundef -Wstrict-prototypes \
     -Wmissing-prototypes -Wold-style-definition -Wpointer-arith -Wcast-qual -Wcast-align=strict \
@@ -100,7 +104,7 @@ ARCH := $(if $(filter x86_64-%,$(shell $(CC) -dumpmachine)),-march=x86-64-v2,-ff
 # finds the sources when it is started at the root. Line numbers are enough for stack traces and profiles. Information on
 # variables costs a quarter of the build time, so it needs MODE=debug or CFLAGS=-g.
 DEBUG := $(if $(filter debug,$(MODE)),-g,-g1) "-fdebug-prefix-map=$(CURDIR)=."
-CODE := -pipe -std=gnu17 -D_GNU_SOURCE $(DEBUG) -fno-omit-frame-pointer -fno-strict-aliasing -fno-common $(ARCH)
+CODE := -pipe $(STD) -D_GNU_SOURCE $(DEBUG) -fno-omit-frame-pointer -fno-strict-aliasing -fno-common $(ARCH)
 CODE_release := -O2 -ffunction-sections -fdata-sections $(HARDEN)
 # The dev build behaves as a release does, but compiles and links much faster.
 CODE_dev := -O1 $(HARDEN)
@@ -333,7 +337,7 @@ $(foreach s,$(FUZZ_SRCS),\
 # The simulator for whole nodes (tests/simulator) serves every mode. It replaces functions of libc, whose callers may pass
 # NULL where its headers forbid that, and whose arguments it often does not need.
 SIMULATOR := $(if $(findstring x86,$(ARCH)),build/simulator/simrun build/simulator/libsim.so)
-SIMULATOR_CC = $(CCACHE) gcc -std=gnu17 -D_GNU_SOURCE -U_FORTIFY_SOURCE -O2 $(DEBUG) -I. -fPIC -fno-strict-aliasing \
+SIMULATOR_CC = $(CCACHE) gcc $(STD) -D_GNU_SOURCE -U_FORTIFY_SOURCE -O2 $(DEBUG) -I. -fPIC -fno-strict-aliasing \
     -fno-delete-null-pointer-checks -fvisibility=hidden -ftls-model=initial-exec -Wall -Wextra -Wshadow -Wno-unused-parameter \
     -Wno-nonnull -Wno-nonnull-compare -Wno-missing-attributes
 simulator_objs = $(patsubst tests/%.c,build/%.o,$1)

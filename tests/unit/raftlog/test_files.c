@@ -286,7 +286,7 @@ struct ledger {
 
 static void run_until_off(struct rworld *w, struct store *s, struct ledger *l, struct rng *rng)
 {
-    for (uint64_t term = 1; !s->failed && !io_sim_is_off(w->sim); term++) {
+    while (!s->failed && !io_sim_is_off(w->sim)) {
         uint32_t n = 1 + (uint32_t)rng_below(rng, 8);
         struct store_entry entry[8];
         uint8_t payload[300] = {1};

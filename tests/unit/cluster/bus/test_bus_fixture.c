@@ -32,8 +32,10 @@ static const struct bus_self dialler_self = {.cluster = {"cluster-of-test"},
                                              .address = "[fd00::1]:16379",
                                              .version_min = 1,
                                              .version_max = 1};
-static const struct bus_nonce acceptor_nonce = {"acceptor's-nonce"};
-static const struct bus_nonce dialler_nonce = {"dialler's--nonce"};
+static const struct bus_nonce acceptor_nonce = {
+    {'a', 'c', 'c', 'e', 'p', 't', 'o', 'r', '\'', 's', '-', 'n', 'o', 'n', 'c', 'e'}};
+static const struct bus_nonce dialler_nonce = {
+    {'d', 'i', 'a', 'l', 'l', 'e', 'r', '\'', 's', '-', '-', 'n', 'o', 'n', 'c', 'e'}};
 
 /* Records each message as text. */
 static bool on_message(void *ctx, struct bus_talk *t, uint16_t channel, uint8_t type,
