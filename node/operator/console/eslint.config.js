@@ -6,7 +6,7 @@ export default [
   { ignores: ["dist"] },
   js.configs.recommended,
   ...ts.configs.strict,
-  hooks.configs["recommended-latest"],
+  hooks.configs.flat.recommended,
   {
     rules: {
       eqeqeq: "error",

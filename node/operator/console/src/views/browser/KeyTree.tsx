@@ -49,6 +49,7 @@ export function KeyTree({ keys, scale, current, edits, checked, onCheck }: Props
   const tree = useMemo(() => buildTree(keys ?? []), [keys]);
   const currentFolder = current?.slice(0, current.lastIndexOf(":") + 1);
   const rows = useMemo(() => flatten(tree, toggled, currentFolder), [tree, toggled, currentFolder]);
+  // eslint-disable-next-line react-hooks/incompatible-library -- This matters only to the React Compiler, which the build does not use.
   const list = useVirtualizer({ count: rows.length, getScrollElement: () => ref.current, estimateSize: () => ROW_HEIGHT, overscan: 8 });
   const first = list.getVirtualItems()[0]?.index ?? 0;
   const visible = rows.slice(first, first + list.getVirtualItems().length);

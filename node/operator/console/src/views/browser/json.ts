@@ -51,6 +51,6 @@ export function checkedJson(text: Bytes): Bytes {
     JSON.parse(text);
     return text;
   } catch (error) {
-    throw new Error(`This is not JSON. Text needs double quotes, as in "a word". ${messageOf(error)}`);
+    throw new Error(`This is not JSON. Text needs double quotes, as in "a word". ${messageOf(error)}`, { cause: error });
   }
 }

@@ -9,6 +9,8 @@ import { Card, Empty, LinkButton, Loaded, QueryBar } from "../../ui/basics";
 import { Form, openDialog } from "../../ui/dialogs";
 import { type Column, Table } from "../../ui/Table";
 
+const EXAMPLE_TIME = timestamp(Date.now()).slice(0, 16);
+
 const PAGE = 100;
 
 export function KeyHistory({ name }: { name: Bytes }) {
@@ -42,7 +44,7 @@ export function KeyHistory({ name }: { name: Bytes }) {
           <PastValue name={name} time={time} onRestore={changes.reload} />
         ) : (
           <Empty title={time === undefined ? "Choose Before or After of a change" : "That is not a time"}>
-            A time is written as {timestamp(Date.now()).slice(0, 16)}, or in Unix milliseconds.
+            A time is written as {EXAMPLE_TIME}, or in Unix milliseconds.
           </Empty>
         )}
       </Card>
