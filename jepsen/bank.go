@@ -31,7 +31,7 @@ func account(c *client, i int) string {
 
 func onAccounts(c *client, command string) []any {
 	args := []any{command}
-	for i := 0; i < accounts; i++ {
+	for i := range accounts {
 		args = append(args, account(c, i))
 	}
 	return args

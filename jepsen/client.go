@@ -112,7 +112,7 @@ func (c *client) route(commands func() error) (err error) {
 	if c.conn == nil {
 		c.addr = pick(c.rng, c.round.members()).addr()
 	}
-	for hops := 0; hops < 3; hops++ {
+	for range 3 {
 		if err = c.connect(); err == nil {
 			err = commands()
 		}

@@ -77,7 +77,7 @@ func (h *listHistory) findPlaces() error {
 			}
 		}
 	}
-	for list := 0; list < listCount+queueCount; list++ {
+	for list := range listCount + queueCount {
 		for at, value := range h.final(list) {
 			if _, found := h.place[value]; found {
 				return fmt.Errorf("%s has taken effect twice", h.ops[h.writer[value]])
@@ -185,7 +185,7 @@ type edge struct {
 }
 
 func (h *listHistory) dataEdges(add func(from, to int, why string)) {
-	for list := 0; list < listCount; list++ {
+	for list := range listCount {
 		for values := h.final(list); len(values) > 1; values = values[1:] {
 			add(h.writer[values[0]], h.writer[values[1]], "appends before")
 		}

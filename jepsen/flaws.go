@@ -92,14 +92,12 @@ func impair(flaws map[link]flaw) (heal func()) {
 	for way, f := range flaws {
 		l := lane{f, make(chan packet, 4096)}
 		lanes[[2]string{way.source.ip(), way.target.ip()}] = l
-		senders.Add(1)
-		go func() {
-			defer senders.Done()
+		senders.Go(func() {
 			for p := range l.underWay {
 				time.Sleep(time.Until(p.due))
 				_, _ = tunnel.Write(p.data) // What is under way when the link heals is lost.
 			}
-		}()
+		})
 		heals = append(heals, divert([]*node{way.source}, []*node{way.target}, hub))
 	}
 	go sortPackets(tunnel, lanes)

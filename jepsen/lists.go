@@ -33,7 +33,7 @@ type step struct {
 }
 
 func listKeys(key string) (keys []string) {
-	for i := 0; i < listCount+queueCount; i++ {
+	for i := range listCount + queueCount {
 		switch {
 		case i >= listCount:
 			keys = append(keys, fixedKey(i-listCount, key+"-queue"))

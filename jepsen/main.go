@@ -108,7 +108,7 @@ func listFlag[T any](chosen *[]string, name string, known map[string]T) {
 	*chosen = sortedKeys(known)
 	flag.Func(name, "only these `names`, of "+strings.Join(*chosen, ","), func(text string) error {
 		*chosen = nil
-		for _, word := range strings.Split(strings.ToLower(text), ",") {
+		for word := range strings.SplitSeq(strings.ToLower(text), ",") {
 			word = strings.TrimSpace(word)
 			if _, found := known[word]; !found || contains(*chosen, word) {
 				return fmt.Errorf("%q is unknown or repeated", word)
@@ -186,7 +186,7 @@ func findsMistake(p plan, name string, m mistake) bool {
 		p.modes = []string{"async"}
 	}
 	p.length, p.pace = plantedLength, p.pace/5
-	for try := 0; try < plantedTries; try++ {
+	for range plantedTries {
 		fmt.Printf("%s, with %s planted, seed %d\n", name, m.plant, p.seed)
 		r := runRound(p.forSeed())
 		if len(r.anomalies) > 0 {

@@ -70,12 +70,12 @@ func drop(sources, targets []*node) (heal func()) { return divert(sources, targe
 
 // divert sends the packets of one direction to another hardware address.
 func divert(sources, targets []*node, address string) (heal func()) {
-	script := ""
+	var script strings.Builder
 	for _, target := range targets {
-		script += fmt.Sprintf("neigh replace %s lladdr %s dev eth0 nud permanent\n", target.ip(), address)
+		fmt.Fprintf(&script, "neigh replace %s lladdr %s dev eth0 nud permanent\n", target.ip(), address)
 	}
 	for _, source := range sources {
-		ip(script, "-n", source.String())
+		ip(script.String(), "-n", source.String())
 	}
 	return func() {
 		for _, source := range sources {

@@ -83,7 +83,6 @@ func oldCopies(s scene) {
 	}}
 	all, subset := []*keeper{w.source, w.site, w.job}, 1+s.rng.Intn(7)
 	for i, k := range all {
-		k := k
 		k.goesBack = subset>>i&1 != 0
 		k.process = k.launch()
 		defer func() { end(k.process) }()

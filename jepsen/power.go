@@ -6,6 +6,7 @@ import (
 	"math/rand"
 	"os"
 	"path/filepath"
+	"slices"
 	"syscall"
 )
 
@@ -41,8 +42,7 @@ func undoWrites(path string, writes []undo) {
 	file, err := os.OpenFile(path, os.O_WRONLY, 0)
 	must(err)
 	defer file.Close()
-	for i := len(writes) - 1; i >= 0; i-- {
-		u := writes[i]
+	for _, u := range slices.Backward(writes) {
 		info, err := file.Stat()
 		must(err)
 		if u.offset >= info.Size() {

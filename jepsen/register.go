@@ -1,5 +1,7 @@
 package main
 
+import "slices"
+
 import "time"
 
 // A register: GET, SET, and compare-and-set by a script. Every operation returns the value that it found.
@@ -35,8 +37,8 @@ func checkRegister(ops []op) error {
 			seen[o.Seen[0]] = true
 		}
 	}
-	for i := len(ops) - 1; i >= 0; i-- {
-		if o := ops[i]; o.Kind == cas && seen[o.Value] { // The operation succeeded, so it saw the value that it expected.
+	for _, o := range slices.Backward(ops) {
+		if o.Kind == cas && seen[o.Value] { // The operation succeeded, so it saw the value that it expected.
 			seen[o.Args[0]] = true
 		}
 	}

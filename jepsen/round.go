@@ -166,10 +166,9 @@ func (r *round) stress() {
 	rng := rand.New(rand.NewSource(r.seed))
 	for _, name := range r.workloads {
 		for _, key := range keysOf(name) {
-			for id := 0; id < clientsPerKey; id++ {
+			for id := range clientsPerKey {
 				c := newClient(r, name, key, id, rng.Int63())
-				clients.Add(1)
-				go func() { defer clients.Done(); c.run() }()
+				clients.Go(c.run)
 			}
 		}
 	}

@@ -46,7 +46,7 @@ func siteCut(s scene) {
 	if s.trouble(control("cutover", "--force")) {
 		return
 	}
-	for i := 0; i < siteKeys; i++ {
+	for i := range siteKeys {
 		s.trouble(client.Set(ctx, fmt.Sprint("promoted-", i), i, 0).Err())
 	}
 	before := client.DBSize(ctx).Val()

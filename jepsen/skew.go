@@ -13,7 +13,7 @@ import (
 const skewLists = 4
 
 func skewKeys(key string) (keys []string) {
-	for i := 0; i < skewLists; i++ {
+	for i := range skewLists {
 		keys = append(keys, fmt.Sprintf("{%d%s", i, key[1:]))
 	}
 	return keys
