@@ -12,7 +12,7 @@ import inspect
 import time
 from collections.abc import Callable, Generator, Sequence
 from contextlib import suppress
-from typing import Any, NamedTuple, TypeVar, cast
+from typing import Any, NamedTuple, cast
 
 import redis
 import redis.asyncio
@@ -22,8 +22,7 @@ from redis.backoff import NoBackoff
 from redis.crc import key_slot
 from redis.retry import Retry
 
-T = TypeVar("T")
-Flow = Generator[Any, Any, T]
+type Flow[T] = Generator[Any, Any, T]
 Address = tuple[str, int]
 Talk = Callable[[Any], Flow[Any]]
 
@@ -42,7 +41,7 @@ _OPTIONS = {"select", "client durability", "client no-touch", "client no-evict",
 _REPEATABLE = {"ping", "info", "cdc.read", "cdc.slot|advance", "cdc.slot|list", "mq|pop", "mq|extend", "temporal.snapshot_at"}
 
 
-def run_blocking(flow: Flow[T]) -> T:
+def run_blocking[T](flow: Flow[T]) -> T:
     value = None
     try:
         while True:
@@ -51,7 +50,7 @@ def run_blocking(flow: Flow[T]) -> T:
         return cast(T, end.value)
 
 
-async def run_async(flow: Flow[T]) -> T:
+async def run_async[T](flow: Flow[T]) -> T:
     try:
         step = flow.send(None)
         while True:
@@ -132,7 +131,7 @@ class _Spec(NamedTuple):
 
     first_key: int = 0
     repeatable: bool = False
-    subcommands: dict[str, "_Spec"] | None = None
+    subcommands: dict[str, _Spec] | None = None
 
 
 def _spec_of(row: Any) -> _Spec:
@@ -145,7 +144,7 @@ def _spec_of(row: Any) -> _Spec:
 class Router:
     """Routes the commands of one connection pool across a cluster. For a workspace client, `guide` is its parent client's router."""
 
-    def __init__(self, pool: Any, *, follows: bool, seeds: Sequence[Address], timeout: float, guide: "Router | None" = None) -> None:
+    def __init__(self, pool: Any, *, follows: bool, seeds: Sequence[Address], timeout: float, guide: Router | None = None) -> None:
         module: Any = redis.asyncio if is_async(pool) else redis
         # Route only ordinary pools. Others, such as Sentinel's, choose the node themselves, and a client-side cache is tied to one node.
         ordinary = type(pool) in (module.ConnectionPool, module.BlockingConnectionPool) and getattr(pool, "cache", None) is None
@@ -170,7 +169,7 @@ class Router:
         self._specs: dict[str, _Spec] = {}
         self.schemas: dict[str, tuple[float, Any]] = {}  # Index schemas cached by searches, each with its expiry time.
 
-    def for_pool(self, pool: Any) -> "Router":
+    def for_pool(self, pool: Any) -> Router:
         return Router(pool, follows=self._follows, seeds=self._seeds[1:], timeout=self.timeout, guide=self._guide or self)
 
     def sleep(self, seconds: float) -> Any:

@@ -9,16 +9,14 @@ import math
 import time
 from collections.abc import Callable, Coroutine, Generator, Iterator
 from types import MethodType
-from typing import Any, Concatenate, Generic, ParamSpec, TypeVar, cast, overload
+from typing import Any, Concatenate, cast, overload
 
 from redis import ResponseError
 from redis.client import NEVER_DECODE
 
 from ._cluster import Flow, Router, run_async, run_blocking
 
-P = ParamSpec("P")
-T = TypeVar("T")
-Steps = Generator[list[Any] | Callable[[Router], Flow[Any]], Any, T]
+type Steps[T] = Generator[list[Any] | Callable[[Router], Flow[Any]], Any, T]
 
 # Skips decoding: replies hold binary vectors, on which decode_responses=True would fail.
 RAW = {NEVER_DECODE: True}
@@ -53,7 +51,7 @@ class _Runner:
     def __init__(self, execute: Callable[..., Any], router: Router) -> None:
         self._execute, self.router = execute, router
 
-    def flow(self, steps: Steps[T], reply: Any = None) -> Flow[T]:
+    def flow[T](self, steps: Steps[T], reply: Any = None) -> Flow[T]:
         """Runs an operation. If a pipeline has already sent its first command, `reply` is that command's reply."""
         try:
             step = steps.send(reply)
@@ -70,12 +68,12 @@ class _Runner:
 
 
 class Blocking(_Runner):
-    def run(self, steps: Steps[T]) -> T:
+    def run[T](self, steps: Steps[T]) -> T:
         return run_blocking(self.flow(steps))
 
 
 class Async(_Runner):
-    async def run(self, steps: Steps[T]) -> T:
+    async def run[T](self, steps: Steps[T]) -> T:
         return await run_async(self.flow(steps))
 
 
@@ -86,15 +84,15 @@ class Queued:
         self.run, self.router = run, router
 
 
-Runner = TypeVar("Runner", bound=Blocking | Async | Queued)
+type Runner = Blocking | Async | Queued
 
 
-class Namespace(Generic[Runner]):
-    def __init__(self, runner: Runner) -> None:
-        self._runner: Runner = runner
+class Namespace[R: Runner]:
+    def __init__(self, runner: R) -> None:
+        self._runner: R = runner
 
 
-class operation(Generic[P, T]):
+class operation[**P, T]:
     """Turns a generator into a method that returns T on the blocking client, and a coroutine of T on the asyncio one."""
 
     def __init__(self, steps: Callable[Concatenate[Any, P], Steps[T]]) -> None:

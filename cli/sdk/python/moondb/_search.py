@@ -5,7 +5,6 @@ import shlex
 from collections.abc import Mapping, Sequence
 from typing import Any, cast
 
-from ._operation import T
 from .encoding import escape
 
 # A schema is {"title": "TEXT WEIGHT 2"}, [("title", "TEXT WEIGHT 2")], or the arguments of FT.CREATE: ["title", "TEXT", "WEIGHT", 2].
@@ -87,7 +86,7 @@ def as_map(reply: Any) -> dict[str, Any]:
     return {decode(name): decode(value) for name, value in pairs}
 
 
-def as_dataclass(kind: type[T], reply: Any) -> T:
+def as_dataclass[T](kind: type[T], reply: Any) -> T:
     """Builds a dataclass from a map reply with the same field names. Names that a newer server adds are ignored."""
     values = {name.replace("-", "_"): value for name, value in as_map(reply).items()}
     return kind(**{field.name: values.get(field.name) for field in dataclasses.fields(cast(Any, kind))})

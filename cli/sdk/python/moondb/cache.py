@@ -60,7 +60,7 @@ def cache_search(
     return CacheSearchResult(results, any(result.cache_hit for result in results))
 
 
-class CacheCommands(Namespace[Runner]):
+class CacheCommands[R: Runner](Namespace[R]):
     lookup = operation(cache_search)
 
     @operation

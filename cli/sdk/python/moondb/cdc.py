@@ -201,7 +201,7 @@ class Subscription:
     def __iter__(self) -> Iterator[ChangeBatch]:
         return iter(self.next_batch, None)
 
-    def __enter__(self) -> "Subscription":
+    def __enter__(self) -> Subscription:
         return self
 
     def __exit__(self, kind: object, *_: object) -> None:
@@ -225,17 +225,17 @@ class AsyncSubscription:
         while batch := await self.next_batch():
             yield batch
 
-    async def __aenter__(self) -> "AsyncSubscription":
+    async def __aenter__(self) -> AsyncSubscription:
         return self
 
     async def __aexit__(self, kind: object, *_: object) -> None:
         await run_async(self._feed.close(kind is None))
 
 
-class CdcCommands(Namespace[Runner]):
+class CdcCommands[R: Runner](Namespace[R]):
     @overload
     def subscribe(
-        self: "CdcCommands[Blocking]",
+        self: CdcCommands[Blocking],
         cursor: str = ...,
         *,
         prefix: str | None = ...,
@@ -245,7 +245,7 @@ class CdcCommands(Namespace[Runner]):
     ) -> Subscription: ...
     @overload
     def subscribe(
-        self: "CdcCommands[Async]",
+        self: CdcCommands[Async],
         cursor: str = ...,
         *,
         prefix: str | None = ...,

@@ -91,7 +91,7 @@ class MoonClient(Namespaces[Blocking], redis.Redis):
         return Blocking(self.execute_command, self._router)
 
     @classmethod
-    def from_url(cls, url: str, **kwargs: Any) -> "MoonClient":
+    def from_url(cls, url: str, **kwargs: Any) -> MoonClient:
         options = _take_cluster_options(kwargs)
         client = cast(MoonClient, super().from_url(url, **kwargs))
         if client.connection is None:
@@ -118,7 +118,7 @@ class MoonClient(Namespaces[Blocking], redis.Redis):
         """Transactions over keys, indexes, graphs and queues."""
         return TxnCommands(self._router)
 
-    def in_workspace(self, workspace_id: str, token: str | None = None) -> "MoonClient":
+    def in_workspace(self, workspace_id: str, token: str | None = None) -> MoonClient:
         """A new client, all of whose connections are bound to the workspace. A wrong token fails its first command."""
         return cast(MoonClient, _in_workspace(self, workspace_id, token))
 
@@ -144,7 +144,7 @@ class AsyncMoonClient(Namespaces[Async], redis.asyncio.Redis):  # type: ignore[m
         return Async(self.execute_command, self._router)
 
     @classmethod
-    def from_url(cls, url: str, *args: Any, **kwargs: Any) -> "AsyncMoonClient":
+    def from_url(cls, url: str, *args: Any, **kwargs: Any) -> AsyncMoonClient:
         options = _take_cluster_options(kwargs)
         client = cast(AsyncMoonClient, super().from_url(url, *args, **kwargs))
         if not client.single_connection_client:
@@ -171,7 +171,7 @@ class AsyncMoonClient(Namespaces[Async], redis.asyncio.Redis):  # type: ignore[m
         """Transactions over keys, indexes, graphs and queues."""
         return AsyncTxnCommands(self._router)
 
-    def in_workspace(self, workspace_id: str, token: str | None = None) -> "AsyncMoonClient":
+    def in_workspace(self, workspace_id: str, token: str | None = None) -> AsyncMoonClient:
         """A new client, all of whose connections are bound to the workspace. A wrong token fails its first command."""
         return cast(AsyncMoonClient, _in_workspace(self, workspace_id, token))
 

@@ -10,7 +10,7 @@ from .encoding import Vector, decode_vector, encode_vector
 from .types import GraphHit, GraphNode, QueryResult
 
 
-class GraphCommands(Namespace[Runner]):
+class GraphCommands[R: Runner](Namespace[R]):
     @operation
     def create(self, graph: str) -> Steps[None]:
         """Creates an empty graph. The first write to a graph does so, too."""

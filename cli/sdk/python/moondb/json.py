@@ -19,10 +19,10 @@ def _load(text: bytes | None) -> Any:
     return None if text is None else json.loads(text)
 
 
-class JsonCommands(Namespace[Runner]):
+class JsonCommands[R: Runner](Namespace[R]):
     """Values are what json.loads() gives. A path is a JSONPath, which begins with `$` and may match several values."""
 
-    def __init__(self, runner: Runner, of_redis_py: Any) -> None:
+    def __init__(self, runner: R, of_redis_py: Any) -> None:
         super().__init__(runner)
         self._of_redis_py = of_redis_py
 

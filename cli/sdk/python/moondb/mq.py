@@ -54,7 +54,7 @@ def _settle(verb: str, queue: str, messages: Sequence[Message | str], *options: 
     return int((yield ["MQ", verb, queue, *receipts, *options])) if receipts else 0
 
 
-class QueueCommands(Namespace[Runner]):
+class QueueCommands[R: Runner](Namespace[R]):
     @operation
     def create(
         self,

@@ -83,7 +83,7 @@ class Pipeline(_Operations, redis.client.Pipeline):
     def execute(self, raise_on_error: bool = True) -> list[Any]:
         return run_blocking(self._finish(super().execute, raise_on_error))
 
-    def __enter__(self) -> "Pipeline":
+    def __enter__(self) -> Pipeline:
         return self
 
     def reset(self) -> None:  # type: ignore[override]  # as in redis-py, it hides the command RESET
@@ -98,7 +98,7 @@ class AsyncPipeline(_Operations, redis.asyncio.client.Pipeline):  # type: ignore
     async def execute(self, raise_on_error: bool = True) -> list[Any]:
         return await run_async(self._finish(super().execute, raise_on_error))
 
-    async def __aenter__(self) -> "AsyncPipeline":
+    async def __aenter__(self) -> AsyncPipeline:
         return self
 
     async def reset(self) -> None:  # type: ignore[override]

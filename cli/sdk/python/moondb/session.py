@@ -35,7 +35,7 @@ def search_unseen(
     return Hits(results, len(results))
 
 
-class SessionCommands(Namespace[Runner]):
+class SessionCommands[R: Runner](Namespace[R]):
     @operation
     def search(self, index: str, session_key: str, vector: Vector, k: int = 10, *, field_name: str = "vec") -> Steps[Hits[SearchResult]]:
         """The k nearest documents that the session has not seen. Searches that run at the same time may overlap."""

@@ -26,7 +26,7 @@ class KeyChange:
     args: list[Any]
 
 
-class TemporalCommands(Namespace[Runner]):
+class TemporalCommands[R: Runner](Namespace[R]):
     @operation
     def retain(self, prefix: str, retain_ms: int) -> Steps[None]:
         """Keeps the history of the keys that begin with `prefix`, from now on. 0 removes the rule and its history."""

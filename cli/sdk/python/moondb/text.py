@@ -22,7 +22,7 @@ def _hits(
     return Hits((TextSearchHit(key, score, row) for (key, score, _), row in zip(found, rows, strict=True)), found.total)
 
 
-class TextCommands(Namespace[Runner]):
+class TextCommands[R: Runner](Namespace[R]):
     @operation
     def create_text_index(
         self,

@@ -20,7 +20,7 @@ from redis.exceptions import MovedError
 
 from ._cluster import LOST, Flow, Router, ask, did_not_run, is_async, run_async, run_blocking
 from ._namespaces import Namespaces
-from ._operation import Async, Blocking, T
+from ._operation import Async, Blocking
 
 _ATTEMPTS = 20
 _NO_PIPELINE = "a pipeline would run outside of the transaction: call the commands on the transaction itself"
@@ -249,7 +249,7 @@ class TxnCommands(_Commands):
         with self._scope(self._pin(read_committed, key)) as transaction:
             yield transaction
 
-    def run(
+    def run[T](
         self, body: Callable[[Transaction], T], *, attempts: int = _ATTEMPTS, read_committed: bool = False, key: str | bytes | None = None
     ) -> T:
         """Calls `body` in a transaction, again after each conflict, and returns what the committed call returned."""
@@ -284,7 +284,7 @@ class AsyncTxnCommands(_Commands):
         async with self._scope(self._pin(read_committed, key)) as transaction:
             yield transaction
 
-    async def run(
+    async def run[T](
         self,
         body: Callable[[AsyncTransaction], Awaitable[T]],
         *,

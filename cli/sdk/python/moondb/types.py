@@ -3,12 +3,10 @@
 import json
 from collections.abc import Iterable
 from dataclasses import dataclass
-from typing import Any, TypeVar
-
-Hit = TypeVar("Hit")
+from typing import Any
 
 
-class Hits(list[Hit]):
+class Hits[Hit](list[Hit]):
     """One page of a search. `total` counts the hits of all pages."""
 
     def __init__(self, page: Iterable[Hit] = (), total: int = 0) -> None:

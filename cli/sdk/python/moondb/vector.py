@@ -30,7 +30,7 @@ def _expand(graph: str, keys: Sequence[str], depth: int) -> Steps[list[SearchRes
     return results
 
 
-class VectorCommands(Namespace[Runner]):
+class VectorCommands[R: Runner](Namespace[R]):
     cache_search = operation(cache_search)
 
     @operation

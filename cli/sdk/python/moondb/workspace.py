@@ -29,7 +29,7 @@ def _quotas(keys: int | None, size: int | str | None, ops: int | None) -> list[A
     return [*option("KEYS", keys), *option("BYTES", size), *option("OPS", ops)]
 
 
-class WorkspaceCommands(Namespace[Runner]):
+class WorkspaceCommands[R: Runner](Namespace[R]):
     @operation
     def create(
         self,

@@ -85,7 +85,7 @@ impl Pin {
                 },
             };
             if let Some((slot, node)) = error.code().and_then(|code| redirect(code, error.detail()?)) {
-                (self.slot, target) = (Some(slot), Some(node).filter(|_| error.code() == Some("MOVED")));
+                (self.slot, target) = (Some(slot), (error.code() == Some("MOVED")).then_some(node));
             }
             if !(error.is_io_error() || did_not_run(error.code())) || !patience.wait().await {
                 self.ended = true;

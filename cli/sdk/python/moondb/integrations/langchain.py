@@ -53,7 +53,7 @@ class MoonVectorStore(VectorStore):
         *,
         ids: list[str] | None = None,
         **kwargs: Any,
-    ) -> "MoonVectorStore":
+    ) -> MoonVectorStore:
         store = cls(embedding, **kwargs)
         store.add_texts(texts, metadatas, ids=ids)
         return store
