@@ -13,7 +13,9 @@ HERE = os.path.dirname(os.path.abspath(__file__))
 SECONDS_MAX = 1200
 # For each language, this has the required tools, the build command, and the command that starts a program.
 LANGUAGES = {
-    "python": (["python3"], [[sys.executable, "-m", "venv", "env"], ["env/bin/python", "-m", "pip", "install", "-q", "-r", "requirements.txt"]],
+    # langchain-redis is pure Python and runs on 3.14, although it declares 3.13 as its last.
+    "python": (["python3"], [[sys.executable, "-m", "venv", "env"],
+                             ["env/bin/python", "-m", "pip", "install", "-q", "--ignore-requires-python", "-r", "requirements.txt"]],
                ["env/bin/python"]),
     "node": (["node", "npm"], [["npm", "install", "--no-audit", "--no-fund", "--silent"]], ["node"]),
     "go": (["go"], [["go", "build", "-o", "bin/", "./..."]], []),
@@ -45,7 +47,7 @@ def build(language):
             if f.read() == wanted:
                 return where
     missing = [tool for tool in tools if shutil.which(tool) is None]
-    assert not missing, f"no {' and no '.join(missing)}: sh deploy/setup deps full installs what Debian has"
+    assert not missing, f"no {' and no '.join(missing)}: CONTRIBUTING.md names the languages that the tests need"
     shutil.copytree(f"{HERE}/{language}", where, dirs_exist_ok=True)
     for step in steps:
         done = subprocess.run(step, cwd=where, capture_output=True, text=True, timeout=SECONDS_MAX, check=False)

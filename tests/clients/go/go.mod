@@ -1,6 +1,6 @@
 module moon/clients
 
-go 1.26.0
+go 1.27
 
 require (
 	github.com/go-redis/redis_rate/v10 v10.0.1
