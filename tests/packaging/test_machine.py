@@ -39,7 +39,7 @@ def copy_storm(folder):
     """Copies the storm and its CDC sink, with the redis-py of the tests. Before Python 3.11.3, redis-py needs async_timeout."""
     sources = ["tests/conftest.py", "tests/pytest.ini", "tests/moonlib", "tests/storm", "cli/examples/cdc_sink.py"]
     subprocess.run(["cp", "-a", "--parents", *sources, folder], cwd=ROOT, check=True)
-    for library in filter(None, map(importlib.util.find_spec, ("redis", "async_timeout"))):
+    for library in map(importlib.util.find_spec, ("redis", "async_timeout")):
         shutil.copytree(os.path.dirname(library.origin), folder / "libraries" / library.name)
 
 
