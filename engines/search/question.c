@@ -137,7 +137,7 @@ void reply_take(struct reply *r, struct buf *wire)
 
 void answer_error(struct buf *out, const char *text)
 {
-    out->len = 0;
+    buf_free(out); /* The ledger sees only an answer's length. */
     buf_addf(out, "-%s", text);
 }
 

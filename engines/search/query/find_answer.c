@@ -717,6 +717,16 @@ static void expect_rest(const struct loading *l, struct buf *out)
     (void)has_room; /* If this fails, the buffer just grows on demand. */
 }
 
+/* Returns false, and fails the search, if there is no room for the copy that the reply needs. The
+ * ledger looks only after a slice, in which every shard can load megabytes of large documents. */
+static bool may_grow(struct loading *l, const struct buf *out)
+{
+    if (l->w.why.len == 0 && out->cap >= UNJUDGED_BYTES &&
+        !account_takes_work(account_payer(), out->len))
+        buf_addf(&l->w.why, "%s", ERR_BUDGET);
+    return l->w.why.len == 0;
+}
+
 bool answer_load(struct engine_state *e, struct engine_answer *a, uint32_t budget_us)
 {
     uint64_t until = slice_until(budget_us);
@@ -748,9 +758,10 @@ bool answer_load(struct engine_state *e, struct engine_answer *a, uint32_t budge
         if (!next_is_resident(l, scope)) break;
         struct bytes key = scope_add(scope, read_bytes(&l->w.asked.rest), &l->w.arena);
         uint32_t stamp = l->stamps.at < l->stamps.end ? read_u32(&l->stamps) : 0;
+        size_t cap = a->out->cap;
         if (a->hidden_slots == NULL || !a->hidden_slots[slot_of_key(key)])
             load_one(l, ix, key, stamp, a->out);
-        more = ++l->next < l->count;
+        more = ++l->next < l->count && (a->out->cap == cap || may_grow(l, a->out));
         if (l->next == LOADS_AT_ONCE) expect_rest(l, a->out);
         if ((l->next % LOADS_AT_ONCE == 0 || l->show.paths.last != NULL) && slice_over(until))
             break;
