@@ -26,6 +26,7 @@ def released_binary(commit):
             assert archive.returncode == 0, f"this clone lacks commit {commit}: fetch its history, or set MOON_RELEASED_{commit}"
             subprocess.run(["tar", "-x", "-C", tree], input=archive.stdout, check=True)
             plain = {name: value for name, value in os.environ.items() if not name.startswith(("MAKE", "MFLAGS"))}
+            plain["PATH"] = f"/usr/bin:{plain['PATH']}"  # They were released with Debian's compiler, and 0.1.0 does not link with GCC 16's tools.
             subprocess.run(["make", "-s", "-C", tree, f"-j{os.cpu_count()}", "build/release/moon", "build/release/moonctl"], env=plain, check=True)
             whole.touch()
     return os.path.join(tree, "build", "release", "moon")
