@@ -66,6 +66,7 @@ def test_the_calendar_is_pythons(g):
 
 
 def test_time_zones_are_pythons(g):
+    zoneinfo.reset_tzpath(["/usr/share/zoneinfo"])  # The node reads these files. Python may bring its own, which differ before 1970.
     rng = random.Random(1)
     some = ["America/New_York", "Australia/Lord_Howe", "Europe/Dublin", "America/Santiago", "Asia/Kathmandu", "UTC"]
     for name in sorted(name for name in zoneinfo.available_timezones() if name[0].isupper()) if FULL else some:
