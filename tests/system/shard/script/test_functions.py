@@ -92,14 +92,20 @@ def test_what_a_library_may_not():
             c.call("FUNCTION", "LOAD", "#!lua name=l\nwhile true do end")
         with pytest.raises(ReplyError, match="Function already exists in the library"):
             c.call("FUNCTION", "LOAD", "#!lua name=l\nredis.register_function('f', function() end) redis.register_function('F', function() end)")
-        endless = "#!lua name=l\nlocal n = 0 while true do n = n + 1 redis.register_function('f' .. n, function() end) end"
-        # On a busy machine, the time limit of a load can come first.
-        assert b"at most 4096 functions" in until(lambda: b"timeout" not in (reply := c.call_raw("FUNCTION", "LOAD", endless)) and reply)
         assert names(c) == []
         assert c.call("FUNCTION", "LOAD", library("f", "return #args[1]")) == b"f"
         info = c.call("INFO", "memory")
         assert b"number_of_functions:1\r\nnumber_of_libraries:1\r\n" in info and b"number_of_cached_scripts:0\r\n" in info
         assert c.call("FCALL", "f", "0", "x" * 1000000) == 1000000
+
+
+@pytest.mark.speed
+def test_a_library_has_a_limit_of_functions():
+    with start_moon(shards=SHARDS) as node, node.client() as c:
+        endless = "#!lua name=l\nlocal n = 0 while true do n = n + 1 redis.register_function('f' .. n, function() end) end"
+        # On a busy machine, the time limit of a load can come first.
+        assert b"at most 4096 functions" in until(lambda: b"timeout" not in (reply := c.call_raw("FUNCTION", "LOAD", endless)) and reply)
+        assert names(c) == []
 
 
 def test_rights_hold_inside():
