@@ -9,6 +9,7 @@ from moonlib.cluster import start_cluster
 from moonlib.together import until
 from moonlib.workspaces import Workspace
 
+pytestmark = pytest.mark.speed  # The floods must end within three seconds. A silent node then loses its link, and messages with it.
 MESSAGE = bytes(1 << 20)
 
 
