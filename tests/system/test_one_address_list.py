@@ -1,7 +1,7 @@
 """tests/one-address.txt names only what exists, and does not grow."""
 from moonlib.one_address import exists, read_list
 
-ENTRIES = 281  # Lower this when an entry goes. Never raise it.
+ENTRIES = 280  # Lower this when an entry goes. Never raise it.
 
 
 def test_every_entry_names_something():
