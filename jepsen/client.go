@@ -62,7 +62,7 @@ func newClient(r *round, workload, key string, id int, seed int64) *client {
 
 // The library must not retry: a write would run twice.
 func dial(addr string, timeout time.Duration) *redis.Client {
-	return redis.NewClient(&redis.Options{Addr: addr, MaxRetries: -1, DialTimeout: timeout, ReadTimeout: timeout, DisableIdentity: true})
+	return redis.NewClient(&redis.Options{Addr: addr, MaxRetries: -1, DialerRetries: 1, DialTimeout: timeout, ReadTimeout: timeout, DisableIdentity: true})
 }
 
 func (c *client) run() {

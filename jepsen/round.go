@@ -98,9 +98,11 @@ func (r *round) trouble(err error) bool {
 	return err != nil
 }
 
-// Printf receives the complaints of go-redis, such as an unexpected reply.
+// Printf receives the complaints of go-redis, such as an unexpected reply. A failed dial is none, because faults cause it.
 func (r *round) Printf(_ context.Context, format string, args ...any) {
-	r.trouble(fmt.Errorf("go-redis: "+format, args...))
+	if !strings.Contains(format, "failed to dial") {
+		r.trouble(fmt.Errorf("go-redis: "+format, args...))
+	}
 }
 
 func (r *round) troubled() bool {

@@ -6,7 +6,7 @@ out=$root/build/jepsen
 
 for tool in go gcc ip ss nft; do
     command -v "$tool" >/dev/null && continue
-    echo "jepsen: $tool is missing; 'sh deploy/setup deps full' installs it" >&2
+    echo "jepsen: $tool is missing; install Go, and the rest with 'sh deploy/setup deps full'" >&2
     exit 2
 done
 echo 'building the harness' >&2
