@@ -10,7 +10,7 @@ import shlex
 import shutil
 import subprocess
 
-from moonlib.released import PREVIOUS
+from moonlib.released import PREVIOUS, released_binary
 from moonlib.server import ROOT
 
 SUITES = ("bookworm", "trixie")
@@ -52,6 +52,12 @@ def build_in(suite, name, sources):
     return next((root / name / "build/deb").glob("moon_*.deb"))
 
 
+def pack(tree, programs):
+    """Makes the package for this machine's Debian from programs that are already built."""
+    sh(f"make -s -C {tree} deb BIN={programs}")
+    return next(pathlib.Path(tree, "build/deb").glob("moon_*.deb"))
+
+
 def given_package(name):
     """MOON_PACKAGES may name a folder with bookworm.deb, trixie.deb or released.deb, which are then not built."""
     path = pathlib.Path(os.environ.get("MOON_PACKAGES", "/nonexistent"), f"{name}.deb")
@@ -63,12 +69,16 @@ def package(suite, programs):
         return given
     if suite != HOST_SUITE:
         return build_in(suite, "moon", "git ls-files -z --cached --others --exclude-standard | tar -c --ignore-failed-read --null -T -")
-    sh(f"make -s deb BIN={programs}")
-    return next(pathlib.Path(ROOT, "build/deb").glob("moon_*.deb"))
+    return pack(ROOT, programs)
 
 
 def released_package():
-    return given_package("released") or build_in(RELEASE_SUITE, "released", f"git archive {PREVIOUS}")
+    if given := given_package("released"):
+        return given
+    if RELEASE_SUITE != HOST_SUITE:
+        return build_in(RELEASE_SUITE, "released", f"git archive {PREVIOUS}")
+    programs = pathlib.Path(released_binary(PREVIOUS)).parent
+    return pack(programs.parent.parent, programs)
 
 
 def guest_system(suite, packages):
