@@ -108,6 +108,10 @@ USUAL = [
     pytest("docs", "the examples of the manual", "tests/docs"),
 ]
 
+# `test full` runs the same files in their long form, and so leaves these out. CI runs them on every commit.
+HAVE_A_LONG_FORM = {"unit", "simulation", "system", "system-probe", "one-address", "crash", "seeded", "simulator", "storm", "storm-real", "compat", "graph",
+                    "clients", "sdk", "console", "docs"}
+
 # `sh deploy/setup lint` runs these in place of the tests.
 LINT = [
     Stage("lint-tree", "rules of the tree, clang-tidy, ruff, shellcheck", [LINT_PYTHON, "tests/lint/lint"]),
@@ -129,7 +133,7 @@ CHART = ("chart",)  # Its tests mostly wait, so they run beside the others of th
 SIXTEEN = "on_sixteen_cpus"
 PACKAGES = "the folders of downloaded packages"
 
-# `test full` adds these when the usual stages have ended.
+# `test full` runs these when the builds and the other usual stages have ended.
 FULL = [
     Stage("build-reference", "Redis 8.8 and Valkey 9.1, from conda-forge", [PYTHON, "-m", "moonlib.reference"], needs=("build-venv",),
           env={"PYTHONPATH": "tests"}),
@@ -175,7 +179,7 @@ FULL = [
     pytest("graph-full", "the whole TCK, more generated queries", "tests/graph", env=LONG),
     pytest("system-asan", "an eighth of the system tests, node under ASan", "tests/system", without=CROWDS, parts=8, needs=(*ASAN, *ASAN_NODE),
            env={**UNDER_ASAN, **SMALL_QUARANTINE}),
-    pytest("storm-asan", "storms, nodes under ASan", "tests/storm", needs=ASAN_NODE, env={**UNDER_ASAN, "MOON_STORMS": "3"}),
+    pytest("storm-parts-asan", "the other tests of tests/storm, nodes under ASan", "tests/storm", without=("storm",), needs=ASAN_NODE, env=UNDER_ASAN),
     # Tests of time and memory are meaningless at a tenth of the speed, so the TSan stages list the files that they run.
     pytest("system-tsan", "shards, subscribers, searches, TLS and the admin port under TSan", "tests/system", needs=TSAN_NODE, env=UNDER_TSAN,
            only=("node/clients", "node/tls", "node/threads", "node/access/acl", "node/requests/pubsub", "node/operator/config/config",
@@ -192,6 +196,7 @@ FULL = [
 # `test full` ends with these, one job at a time. On a share of the CPUs they make no progress, or miss the mix of work that they assert.
 ALONE = [
     pytest("crowds", "a hundred nodes; a cluster beside busy loops; two threads on one CPU", "tests/system", CROWDS, env=LONG),
+    pytest("storm-asan", "storms, nodes under ASan", "tests/storm", ("storm",), needs=ASAN_NODE, env={**UNDER_ASAN, "MOON_STORMS": "2"}),
     pytest("storm-tsan", "storms, nodes under TSan", "tests/storm", ("storm",), needs=TSAN_NODE, env={**UNDER_TSAN, "MOON_STORMS": "2"}),
     pytest("sixteen-cpus", "a storm on an emulated machine", "tests/packaging", env=LONG, args=["-k", f"{SIXTEEN} and bookworm"], needs=RELEASED, whole=True),
     pytest("history-offload", "histories with half or all of the keys on disk", "tests/history", ("offload_history",),
