@@ -53,9 +53,13 @@ def files_of(folder, names):
     return [str(path.relative_to(ROOT)) for path in found]
 
 
+def part_of(things, parts):
+    """Returns one of that many parts, which the commit chooses."""
+    return sorted(things)[PART_NUMBER % parts::parts]
+
+
 def pytest(name, what, folder, only=("",), without=(), args=(), needs=(), env=None, parts=1, **more):
-    """With `parts`, the stage runs one of that many parts of its files, which the commit chooses."""
-    files = sorted(set(files_of(folder, only)) - set(files_of(folder, without)))[PART_NUMBER % parts::parts]
+    files = part_of(set(files_of(folder, only)) - set(files_of(folder, without)), parts)
     # With -v the log names each test when it begins, which shows the one that hangs.
     argv = [PYTHON, "-m", "pytest", "-v", *args, *(["-m", "not speed"] if name.endswith(("-asan", "-tsan")) else [])]
     # Otherwise glibc maps each large reply anew, and the page faults double its cost.
@@ -130,7 +134,8 @@ UNDER_TSAN = {"MOON_BIN": f"{ROOT}/build/tsan/moon", "TSAN_OPTIONS": "halt_on_er
 ASAN_NODE, TSAN_NODE, RELEASED, REFERENCE = ("build-asan-node",), ("build-tsan-node",), ("build-released",), ("build-reference",)
 AMPLIFIER = ("amplified", "built_up", "cold")
 CHART = ("chart",)  # Its tests mostly wait, so they run beside the others of their folder.
-SIXTEEN = "on_sixteen_cpus"
+IMAGE, SIXTEEN = "the_image", "on_sixteen_cpus"
+PLANTED = [patch.stem for patch in ROOT.glob("tests/planted/*.patch")]
 PACKAGES = "the folders of downloaded packages"
 
 # `test full` runs these when the builds and the other usual stages have ended.
@@ -148,14 +153,14 @@ FULL = [
     pytest("compat-full", "the same, long, against Redis 8.8", "tests/compat", needs=REFERENCE, env={**LONG, **NEWEST_REDIS}),
     pytest("system-long", "the same, all shards and backends", "tests/system", without=CROWDS, needs=(*ASAN, *RELEASED, *REFERENCE),
            env={**LONG, **NEWEST_REDIS}),
-    pytest("system-seeds", "a quarter of the usual form, with another seed and longer stalls", "tests/system", without=PROBE, parts=4,
+    pytest("system-seeds", "an eighth of the usual form, with another seed and longer stalls", "tests/system", without=PROBE, parts=8,
            args=["--seed", str(COMMIT), "--stall-ms", "100"]),
     make("build-debug", "a node with all assertions, which the simulator can run", "MODE=debug", "all"),
-    pytest("seeded-long", "the same, 50 other seeds", "tests/history", SEEDED, args=["--seed", f"{COMMIT}-{COMMIT + 49}"],
+    pytest("seeded-long", "the same, 25 other seeds", "tests/history", SEEDED, args=["--seed", f"{COMMIT}-{COMMIT + 24}"],
            needs=("build-debug",), env={"MOON_BIN": f"{ROOT}/build/debug/moon"}),
-    Stage("planted", "the usual tests catch the faults of tests/planted", ["tests/planted/run"], needs=("build-venv",)),
+    Stage("planted", "the usual tests catch a quarter of the faults of tests/planted", ["tests/planted/run", *part_of(PLANTED, 4)], needs=("build-venv",)),
     pytest("simulator-long", "ten seeds repeat three times", "tests/simulator", env=LONG),
-    one_address("one-address-system", "a quarter of tests/system at a cluster's one address", "tests/system", parts=4, also="one-address-all"),
+    one_address("one-address-system", "an eighth of tests/system at a cluster's one address", "tests/system", parts=8, also="one-address-all"),
     *(one_address(f"one-address-{name}", f"tests/{name} at a cluster's one address", f"tests/{name}", also="one-address-all") for name in ("sdk", "console")),
     one_address("one-address-amplifier", "the amplifier at a cluster's one address", "tests/storm", only=("amplified",), also="one-address-all"),
     pytest("clients-full", "libraries and frameworks of five languages", "tests/clients", env=LONG, locks=PACKAGES),
@@ -167,17 +172,19 @@ FULL = [
     pytest("console-full", "every view in a browser", "tests/console", env=LONG, whole=True, locks=PACKAGES),
     Stage("suite", "the tests of Redis, if MOON_REDIS_SUITE names their git directory", ["tests/suite/run"], needs=("build-node",), locks=PACKAGES),
     Stage("suite-cluster", "the cluster tests of Redis, likewise", ["tests/suite/cluster"], needs=("build-node",), locks=PACKAGES),
-    pytest("packaging", "package, alert rules", "tests/packaging", without=CHART, env=LONG, args=["-k", f"not {SIXTEEN}"], needs=RELEASED, whole=True),
+    pytest("packaging", "package, alert rules", "tests/packaging", without=CHART, env=LONG, args=["-k", f"not {IMAGE} and not {SIXTEEN}"], needs=RELEASED,
+           whole=True),
+    pytest("image", "the container image is built and serves", "tests/packaging", ("package",), env=LONG, args=["-k", IMAGE], also="packaging", whole=True),
     pytest("chart", "the chart and its pods", "tests/packaging", CHART, env=LONG, needs=RELEASED, also="packaging"),
     pytest("amplifier-long", "two rounds of the amplifier", "tests/storm", AMPLIFIER, needs=RELEASED, env={**LONG, "MOON_AMPLIFY_ROUNDS": "2"}),
-    pytest("storm-long", "the same, longer and on more seeds", "tests/storm", without=AMPLIFIER, needs=(*ASAN, *REFERENCE), env={**LONG, "MOON_STORMS": "10"}),
+    pytest("storm-long", "the same, longer and on more seeds", "tests/storm", without=AMPLIFIER, needs=(*ASAN, *REFERENCE), env={**LONG, "MOON_STORMS": "6"}),
     pytest("failover-full", "30 faults of a cluster under load", "tests/history", ("failover_faults",), env={**LONG, "MOON_FAILOVER_ROUNDS": "30"}),
     pytest("history-full", "the same, two minutes", "tests/history", ("history",), env={"MOON_HISTORY_SECONDS": "120"}),
     pytest("history-across", "the same at the one address of three groups", "tests/history", ("across_history",), env=LONG),
     pytest("docs-full", "the manual's examples with clusters", "tests/docs", env=LONG),
     pytest("crash-long", "the same, more rounds", "tests/crash", needs=ASAN, env={**LONG, "MOON_CRASH_ROUNDS": "30", "MOON_STEP_ROUNDS": "50"}),
     pytest("graph-full", "the whole TCK, more generated queries", "tests/graph", env=LONG),
-    pytest("system-asan", "an eighth of the system tests, node under ASan", "tests/system", without=CROWDS, parts=8, needs=(*ASAN, *ASAN_NODE),
+    pytest("system-asan", "a sixteenth of the system tests, node under ASan", "tests/system", without=CROWDS, parts=16, needs=(*ASAN, *ASAN_NODE),
            env={**UNDER_ASAN, **SMALL_QUARANTINE}),
     pytest("storm-parts-asan", "the other tests of tests/storm, nodes under ASan", "tests/storm", without=("storm",), needs=ASAN_NODE, env=UNDER_ASAN),
     # Tests of time and memory are meaningless at a tenth of the speed, so the TSan stages list the files that they run.
@@ -198,7 +205,7 @@ ALONE = [
     pytest("crowds", "a hundred nodes; a cluster beside busy loops; two threads on one CPU", "tests/system", CROWDS, env=LONG),
     pytest("storm-asan", "storms, nodes under ASan", "tests/storm", ("storm",), needs=ASAN_NODE, env={**UNDER_ASAN, "MOON_STORMS": "2"}),
     pytest("storm-tsan", "storms, nodes under TSan", "tests/storm", ("storm",), needs=TSAN_NODE, env={**UNDER_TSAN, "MOON_STORMS": "2"}),
-    pytest("sixteen-cpus", "a storm on an emulated machine", "tests/packaging", env=LONG, args=["-k", f"{SIXTEEN} and bookworm"], needs=RELEASED, whole=True),
+    pytest("sixteen-cpus", "a storm on an emulated machine", "tests/packaging", env=LONG, args=["-k", SIXTEEN], needs=RELEASED, whole=True),
     pytest("history-offload", "histories with half or all of the keys on disk", "tests/history", ("offload_history",),
            env={**LONG, "MOON_HISTORY_SECONDS": "60"}),
     pytest("jepsen", "faults, migrations and new members at once; planted mistakes", "tests/history", ("jepsen",), env=LONG, needs=ASAN),

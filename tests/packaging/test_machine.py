@@ -43,7 +43,13 @@ def copy_storm(folder):
         shutil.copytree(os.path.dirname(library.origin), folder / "libraries" / library.name)
 
 
-@pytest.fixture(scope="module", name="machine", params=debian.SUITES)
+def pytest_generate_tests(metafunc):
+    """Only the tests of the package and of the units depend on the Debian, so the others run on one."""
+    suites = debian.SUITES if metafunc.definition.get_closest_marker("each_debian") else debian.SUITES[:1]
+    metafunc.parametrize("machine", suites, indirect=True, scope="module")
+
+
+@pytest.fixture(scope="module", name="machine")
 def fixture_machine(request, programs, tmp_path_factory):
     folder = tmp_path_factory.mktemp(request.param)
     files = folder / "shared"
@@ -135,6 +141,7 @@ def serve_all_roles(m, port):
     assert_filled(m, f"{cli} -c")
 
 
+@pytest.mark.each_debian
 def test_the_package_is_installed_and_upgraded(machine):
     m, curl = machine, "curl http://localhost:9100"
     m.sh("dpkg --purge moon; rm -rf /var/lib/moon; dpkg -i /mnt/new.deb; moonctl health --wait 2m")
@@ -161,6 +168,7 @@ def test_the_package_is_installed_and_upgraded(machine):
     m.sh("systemctl reload moon; systemctl disable --now moon; rm -rf /var/lib/moon*/*")
 
 
+@pytest.mark.each_debian
 def test_a_scaled_week_under_the_shipped_backup_unit(m):
     """Each day has a backup, a trial restore and a prune."""
     start(m, {7300: "shards 1", 7301: "shards 1"})
@@ -177,6 +185,7 @@ def test_a_scaled_week_under_the_shipped_backup_unit(m):
     assert_filled(m, "redis-cli -p 7301")
 
 
+@pytest.mark.each_debian
 def test_a_node_does_all_its_work_under_the_shipped_unit(m):
     m.sh("groupadd -f clients; usermod -aG clients moon")
     start(m, {7100: "shards 2\nshard-threads all\nunixsocket /run/moon-7100/socket\nunixsocketgroup clients"})
@@ -185,6 +194,7 @@ def test_a_node_does_all_its_work_under_the_shipped_unit(m):
     serve_all_roles(m, 7100)
 
 
+@pytest.mark.each_debian
 def test_a_node_does_all_its_work_under_debians_unit_for_redis(m):
     """The unit and redis.conf are Debian's, unchanged. Only the console's operations need the addition that the manual names."""
     m.sh("rm /usr/bin/redis-server; cp /usr/bin/moon /usr/bin/redis-server; systemctl start redis-server")
