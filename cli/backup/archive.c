@@ -77,14 +77,21 @@ enum cli_exit archive_resume(struct archive *a)
     struct bytes rest;
     int64_t us;
     if (b == NULL || (code = backup_list_archive(r, b)) != CLI_OK) return code;
+    if (b->lacks_piece) {
+        fprintf(stderr, "the archive of %s lacks a piece after %s, so a new backup follows\n",
+                b->name, time_text_of(b->unbroken_us).text);
+        return CLI_OK;
+    }
     size_t count = COUNT_IN(struct store_name, &b->pieces);
     if (count == 0) {
+        a->last = store_path("%s/" MANIFEST_FILE, b->name);
         manifest_format(&b->manifest, &a->file);
         rest = buf_bytes(&a->file);
         if (manifest_parse(&rest, &a->tips) != NULL) return CLI_OK;
     } else {
-        (void)piece_parse_name((struct store_name *)(void *)b->pieces.data + count - 1, &a->pieces,
-                               &us);
+        const struct store_name *last = (struct store_name *)(void *)b->pieces.data + count - 1;
+        a->last = store_path("%s/archive/%s", b->name, last->text);
+        (void)piece_parse_name(last, &a->pieces, &us);
         code = backup_get_piece(&r->store, b, count - 1, &a->file, &a->tips, &rest);
         if (code != CLI_OK) (void)store_fail(&r->store, code, "backup run");
         if (code != CLI_OK) return code == CLI_UNHEALTHY ? CLI_OK : code;
@@ -373,12 +380,26 @@ static bool is_name_taken(struct archive *a, const char *path)
            store_get(&a->repository->store, path, &a->file) == CLI_OK;
 }
 
+/* A folder can be unmounted, or be replaced by an older copy, and still take new files. A piece
+ * that is written there continues nothing. */
+static bool is_still_there(struct archive *a)
+{
+    struct store *store = &a->repository->store;
+    if (store->s3 != NULL) return true;
+    enum cli_exit code = store_look_at(store, store_path("%s/" MANIFEST_FILE, a->name).text);
+    if (code == CLI_OK) code = store_look_at(store, a->last.text);
+    if (code != CLI_OK) (void)store_fail(store, code, "backup run");
+    return code == CLI_OK;
+}
+
 static bool write_piece(struct archive *a)
 {
+    if (!is_still_there(a)) return false;
     struct store *store = &a->repository->store;
     struct store_name name = piece_name(++a->pieces, a->tips.until_us);
     struct store_path path = store_path("%s/archive/%s", a->name, name.text);
     bool is_taken = is_name_taken(a, path.text);
+    a->last = path;
     a->file.len = 0;
     manifest_format(&a->tips, &a->file);
     manifest_take_definitions(&a->defined, &a->tips);
@@ -568,7 +589,7 @@ enum round archive_round(struct archive *a, struct sources *sources, const struc
         a->idle_rounds = has_news ? 0 : a->idle_rounds + 1;
         bool is_due =
             has_news || (result != ROUND_ENDS && (must_write || is_idle_piece_due(a->idle_rounds)));
-        if (is_due && !write_piece(a)) result = ROUND_FAILED;
+        if (is_due ? !write_piece(a) : !is_still_there(a)) result = ROUND_FAILED;
     }
     EACH_IN (struct follower, f, &followers) {
         if (f->closes && result != ROUND_FAILED) source_hold(sources, &f->source, 0, NULL);

@@ -14,7 +14,8 @@ struct archive {
     char name[256]; /* the name of the backup, or empty if there is none */
     int64_t backup_us;
     uint64_t pieces;
-    int64_t named_us; /* The end in the name of the last piece that this process wrote. */
+    struct store_path last; /* The last piece, or the manifest while there is none. */
+    int64_t named_us;       /* The end in the name of the last piece that this process wrote. */
     /* The archive's current end. For each group it lists only the last segment of each log. */
     struct manifest tips;
     struct manifest defined; /* the users and settings that this run archived last */

@@ -513,23 +513,24 @@ static void count_total(struct creating *c)
     buf_free(&ranges);
 }
 
-/* In a bucket the shared files belong to the earlier backup, which a concurrent prune may remove. A
+/* A folder lacks the files that were written while it was not mounted.
+ *
+ * In a bucket the shared files belong to the earlier backup, which a concurrent prune may remove. A
  * prune deletes that manifest first and then looks for new ones, so either it sees our manifest, or
  * we see that the earlier one is gone. */
-static enum cli_exit check_shared_files(struct creating *c)
+static enum cli_exit check_files(struct creating *c)
 {
     struct store *store = &c->repository->store;
-    if (store->s3 == NULL) return CLI_OK;
-    enum cli_exit code =
-        c->shared_bytes > 0 ? store_has(store, c->previous->name, MANIFEST_FILE) : CLI_OK;
+    bool borrows = store->s3 != NULL && c->shared_bytes > 0;
+    enum cli_exit code = borrows ? store_has(store, c->previous->name, MANIFEST_FILE) : CLI_OK;
     if (code == CLI_NOT_FOUND)
         return cli_fail(CLI_FAILED, "Make the backup again.",
                         "backup: not made: it shares files with %s, which was pruned meanwhile",
                         c->previous->name);
-    if (code == CLI_OK) code = store_has(store, c->name, MANIFEST_FILE);
+    if (code == CLI_OK) code = store_has(store, c->folder, MANIFEST_FILE);
     if (code == CLI_NOT_FOUND)
         code = backup_damaged(store, c->name, "the store has dropped its manifest");
-    if (code == CLI_OK) code = backup_check_files(store, c->name, &c->manifest);
+    if (code == CLI_OK) code = backup_check_files(store, c->folder, &c->manifest, true);
     return code == CLI_OK ? CLI_OK : store_fail(store, code, "backup: not made");
 }
 
@@ -577,9 +578,11 @@ static enum cli_exit write_backup(struct creating *c)
     if (code == CLI_OK && read)
         code =
             store_put(store, store_path("%s/" MANIFEST_FILE, c->folder).text, buf_bytes(&c->file));
-    if (code == CLI_OK && read && store->s3 == NULL) code = store_rename(store, c->folder, c->name);
     if (code == CLI_OK && read) {
-        code = check_shared_files(c);
+        code = check_files(c);
+        if (code == CLI_OK && store->s3 == NULL &&
+            store_rename(store, c->folder, c->name) != CLI_OK)
+            code = store_fail(store, CLI_FAILED, "backup: not made");
         if (code != CLI_OK) withdraw(c);
         return code;
     }

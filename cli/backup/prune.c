@@ -33,7 +33,8 @@ static enum cli_exit check_backup(struct repository *r, const struct backup *b)
     if (b->kind != BACKUP_WHOLE) return CLI_OK;
     enum cli_exit code = store_has(&r->store, b->name, DISPROVEN_FILE);
     if (code == CLI_OK) return backup_damaged(&r->store, b->name, "its trial restore has failed");
-    return code == CLI_NOT_FOUND ? backup_check_files(&r->store, b->name, &b->manifest) : code;
+    return code == CLI_NOT_FOUND ? backup_check_files(&r->store, b->name, &b->manifest, false)
+                                 : code;
 }
 
 /* Counts how many of the oldest backups may be deleted. The last backup before the retention period

@@ -74,7 +74,7 @@ static enum cli_exit add_backup(struct repository *r, const char *name, const ch
     }
     if (code == CLI_UNHEALTHY) b.kind = BACKUP_DAMAGED;
     if (b.kind == BACKUP_WHOLE) b.bytes = manifest_bytes(&b.manifest);
-    b.archived_us = b.until_us =
+    b.archived_us = b.unbroken_us = b.until_us =
         b.kind == BACKUP_WHOLE ? b.manifest.until_us : backup_name_time(name);
     if (code == CLI_OK || code == CLI_UNHEALTHY) buf_add(&r->backups, &b, sizeof b);
     buf_free(&names);
@@ -126,7 +126,13 @@ enum cli_exit repository_read(struct repository *r)
     }
     buf_free(&names);
     put_in_order(r);
-    return code == CLI_OK ? CLI_OK : store_fail(&r->store, code, r->verb);
+    if (code != CLI_OK) return store_fail(&r->store, code, r->verb);
+    r->had_backup |= repository_newest(r) != NULL;
+    if (!r->had_backup || r->backups.len > 0 || r->store.s3 != NULL) return CLI_OK;
+    return cli_fail(CLI_FAILED,
+                    "Mount it again. If it was emptied on purpose, `moonctl backup create` makes a "
+                    "new start there.",
+                    "%s: %s had backups, and has none now", r->verb, r->store.root);
 }
 
 enum cli_exit repository_open(struct repository *r, const char *verb, const char *url)
@@ -271,7 +277,7 @@ enum cli_exit backup_get_segment(struct store *s, const char *folder, const stru
 enum cli_exit backup_check_segment(struct store *s, struct file_check *k, const char *folder,
                                    const struct segment *segment)
 {
-    if (s->s3 == NULL) return backup_get_segment(s, folder, segment, &k->file);
+    if (s->s3 == NULL && !k->by_size) return backup_get_segment(s, folder, segment, &k->file);
     struct store_path path = segment_path(folder, segment), log = path;
     char *name = strrchr(log.text, '/');
     assert(name != NULL);
@@ -290,9 +296,11 @@ void file_check_free(struct file_check *k)
     buf_free(&k->file);
 }
 
-enum cli_exit backup_check_files(struct store *s, const char *name, const struct manifest *m)
+enum cli_exit backup_check_files(struct store *s, const char *name, const struct manifest *m,
+                                 bool by_size)
 {
     struct file_check k = FILE_CHECK;
+    k.by_size = by_size;
     enum cli_exit code = CLI_OK;
     for (size_t i = 0; i < COUNT_IN(struct group_copy, &m->parts); i++)
         EACH_IN (const struct segment, segment, &manifest_part(m, i)->segments) {
@@ -324,9 +332,10 @@ bool piece_parse_name(const struct store_name *name, uint64_t *number_out, int64
 enum cli_exit backup_list_archive(struct repository *r, struct backup *b)
 {
     struct buf names = {.tag = MEM_CONN};
-    uint64_t number;
+    uint64_t number, before = 0;
     int64_t us;
     b->pieces.len = 0;
+    b->lacks_piece = false;
     enum cli_exit code = b->kind == BACKUP_WHOLE
                              ? store_list(&r->store, store_path("%s/archive", b->name).text, &names)
                              : CLI_OK;
@@ -334,6 +343,9 @@ enum cli_exit backup_list_archive(struct repository *r, struct backup *b)
         if (!piece_parse_name(n, &number, &us)) continue;
         buf_add(&b->pieces, n, sizeof *n);
         if (us > b->archived_us) b->archived_us = us;
+        b->lacks_piece |= number > before + 1;
+        if (us > b->unbroken_us && !b->lacks_piece) b->unbroken_us = us;
+        before = number;
     }
     buf_free(&names);
     return code == CLI_OK ? CLI_OK : store_fail(&r->store, code, r->verb);

@@ -19,17 +19,22 @@ struct backup {
     /* The files of the backup's archive, in order, as an array of struct store_name. */
     struct buf pieces;
     int64_t archived_us; /* The end time of the archive, or until_us if there is none. */
-    bool lacks_moment;   /* A restore has read the archive, and found its moment in a gap. */
+    int64_t unbroken_us; /* The same, but before the first piece that is missing. */
+    bool lacks_piece;
+    bool lacks_moment; /* A restore has read the archive, and found its moment in a gap. */
 };
 struct repository {
     const char *verb;
     struct store store;
     struct buf backups; /* Array of struct backup, in the order in which they were made. */
     bool named;         /* The URL named a single backup, not a folder of backups. */
+    bool had_backup;    /* An earlier reading has found a whole backup. */
 };
 /* The URL is that of a backup, or of a folder of backups, which may be empty. */
 enum cli_exit repository_open(struct repository *r, const char *verb, const char *url);
-enum cli_exit repository_read(struct repository *r); /* Reads the list of backups again. */
+/* Reads the list of backups again. It fails if a folder that had some is empty, because that is how
+ * a mount point looks while nothing is mounted on it. */
+enum cli_exit repository_read(struct repository *r);
 void repository_close(struct repository *r);
 /* Returns the newest backup that has a manifest and is not partial, or NULL. */
 struct backup *repository_newest(const struct repository *r);
@@ -59,6 +64,7 @@ enum cli_exit backup_get_segment(struct store *s, const char *part_folder,
                                  const struct segment *segment, struct buf *out);
 /* The state of a cheap check of segments: by checksum in a folder, and only by size in a bucket. */
 struct file_check {
+    bool by_size;             /* The size is enough in a folder too. */
     struct store_path listed; /* The folder whose listing is cached in `names`. */
     struct buf names, file;
 };
@@ -66,7 +72,8 @@ struct file_check {
 enum cli_exit backup_check_segment(struct store *s, struct file_check *k, const char *part_folder,
                                    const struct segment *segment);
 void file_check_free(struct file_check *k);
-enum cli_exit backup_check_files(struct store *s, const char *name, const struct manifest *m);
+enum cli_exit backup_check_files(struct store *s, const char *name, const struct manifest *m,
+                                 bool by_size);
 /* Downloads one archive piece into `file`. *frames_out points into `file`, at the frames of all its
  * segments in sequence. */
 enum cli_exit backup_get_piece(struct store *s, const struct backup *b, size_t index,

@@ -245,6 +245,12 @@ enum cli_exit store_has(struct store *s, const char *folder, const char *name)
     return code;
 }
 
+enum cli_exit store_look_at(struct store *s, const char *path)
+{
+    struct file_path file = file_of(s, path);
+    return access(file.text, F_OK) == 0 ? CLI_OK : fail(s, "find", file.text);
+}
+
 enum cli_exit store_link(struct store *s, const char *from, const char *to)
 {
     make_folders_of(file_of(s, to));

@@ -64,8 +64,9 @@ enum cli_exit store_remove_files(struct store *s, const char *folder, const stru
 /* Returns the listing's entry with that name, or NULL. */
 const struct store_name *store_find(const struct buf *names, const char *name);
 enum cli_exit store_has(struct store *s, const char *folder, const char *name);
-/* Hard-links a file. It works only in a local folder, not in a bucket. */
-enum cli_exit store_link(struct store *s, const char *from, const char *to);
+/* Fails unless the file exists. It works only in a local folder, as do the next two. */
+enum cli_exit store_look_at(struct store *s, const char *path);
+enum cli_exit store_link(struct store *s, const char *from, const char *to); /* A hard link. */
 enum cli_exit store_rename(struct store *s, const char *from, const char *to);
 /* Removes a folder with all in it, except the files for which `keeps`, which may be NULL, is
  * true. Each folder's files go last name first. */

@@ -19,7 +19,7 @@ static void list_one(const struct backup *b)
     const struct manifest *m = &b->manifest;
     bool whole = b->kind == BACKUP_WHOLE;
     int64_t from_us = manifest_from_us(m);
-    struct time_text from = time_text_of(from_us + 999), until = time_text_of(b->archived_us);
+    struct time_text from = time_text_of(from_us + 999), until = time_text_of(b->unbroken_us);
     const char *kind = b->kind == BACKUP_DAMAGED ? "damaged"
                        : !whole                  ? "directory"
                        : m->is_partial           ? "partial"

@@ -349,6 +349,61 @@ def test_the_archive_moves_on_when_another_backup_prunes_its_own(tmp_path):
         assert value_at(tmp_path / "b", target) == b"after"
 
 
+def mount(tmp_path, name):
+    """Puts another folder in the place of the backups, all at once, as a mount does."""
+    (tmp_path / name).mkdir(exist_ok=True)
+    (tmp_path / "next").symlink_to(name)
+    (tmp_path / "next").replace(tmp_path / "b")
+
+
+@pytest.mark.parametrize("begins_on", ["share", "mount-point"])
+def test_the_archive_waits_for_a_folder_that_is_not_mounted(begins_on, tmp_path):
+    """A process that begins on the mount point cannot know, and makes its first backup there."""
+    url = tmp_path / "b"
+    with start_moon(**OPTIONS) as node, start_moon() as target:
+        mount(tmp_path, "share")
+        create(url, node)
+        mount(tmp_path, begins_on)
+        with running(tmp_path, node) as run:
+            await_archive(url, now())
+            mount(tmp_path, "mount-point")
+            call(node, "SET", "k", "meanwhile")
+            let_pass(0.01, "the moment differs from that of any write")
+            meanwhile = now()
+            soon(lambda: begins_on != "share" or "has none now" in run.said())
+            call(node, "SET", "k", "after")
+            mount(tmp_path, "share")
+            await_archive(url, now())
+        done("backup", "verify", url)
+        assert [value_at(url, target, *at) for at in (["--at", meanwhile], [])] == [b"meanwhile", b"after"]
+        assert len(listed(url)) == 1 and len(os.listdir(tmp_path / "mount-point")) <= 1
+
+
+def test_an_archive_that_lacks_a_piece_ends_there_and_is_replaced(tmp_path):
+    url = tmp_path / "b"
+    with start_moon(**OPTIONS) as node, start_moon() as target:
+        with running(tmp_path, node):
+            soon(lambda: len(glob.glob(f"{url}/*/archive/*[0-9]")) > 3)
+        os.remove(sorted(glob.glob(f"{url}/*/archive/*[0-9]"))[1])
+        assert value_at(url, target, "--at", listed(url)[0]["until"]) is None
+        assert "the piece before it is missing" in ctl("restore", url, "-p", target.port)[2]
+        call(node, "SET", "k", "after")
+        with running(tmp_path, node):
+            await_archive(url, now())
+        assert value_at(url, target) == b"after"
+
+
+def test_a_backup_that_was_partly_written_elsewhere_is_not_made(tmp_path):
+    mount(tmp_path, "share")
+    with start_moon(shards=4, **OPTIONS) as node, node.client() as c:
+        c.pipeline([("SET", i, "x" * 10_000) for i in range(400)])
+        with Running(tmp_path / "log", "backup", "create", tmp_path / "b", "--max-rate", "1mb", "-p", node.port) as making:
+            soon(lambda: glob.glob(f"{tmp_path}/share/*/log/log-*[0-9]"))
+            mount(tmp_path, "mount-point")
+            assert making.process.wait(60) != 0 and "it is missing" in making.said()
+    assert not glob.glob(f"{tmp_path}/*/*/BACKUP")
+
+
 @pytest.mark.parametrize("restarts", [False, pytest.param(True, marks=pytest.mark.full)])
 def test_the_last_survivor_can_be_backed_up(restarts, tmp_path):
     with start_cluster(1, 2, **OPTIONS) as cluster, start_moon() as target:
