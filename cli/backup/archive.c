@@ -386,8 +386,7 @@ static bool is_still_there(struct archive *a)
 {
     struct store *store = &a->repository->store;
     if (store->s3 != NULL) return true;
-    enum cli_exit code = store_look_at(store, store_path("%s/" MANIFEST_FILE, a->name).text);
-    if (code == CLI_OK) code = store_look_at(store, a->last.text);
+    enum cli_exit code = store_look_at(store, a->last.text);
     if (code != CLI_OK) (void)store_fail(store, code, "backup run");
     return code == CLI_OK;
 }

@@ -88,13 +88,13 @@ static enum cli_exit fail(struct store *s, const char *what, const char *path)
     return err == ENOENT || err == ENOTDIR ? CLI_NOT_FOUND : CLI_FAILED;
 }
 
-/* Creates a file's parent folders. Errors are ignored here, and reported when creating the file
- * fails. */
-static void make_folders_of(struct file_path file)
+/* Creates a file's parent folders, or only the innermost. Errors are ignored here, and reported when
+ * creating the file fails. */
+static void make_folders_of(struct file_path file, bool all)
 {
     for (char *slash = file.text; (slash = strchr(slash + 1, '/')) != NULL; *slash = '/') {
         *slash = 0;
-        (void)durable_make_folder(file.text, 0750);
+        if (all || strchr(slash + 1, '/') == NULL) (void)durable_make_folder(file.text, 0750);
     }
 }
 
@@ -127,7 +127,7 @@ static enum cli_exit put_file(struct store *s, const char *path, struct bytes da
     if (!replaces) rng_secret(&own, sizeof own);
     struct file_path file = file_of(s, path),
                      fresh = file_of(s, store_path("%s%.0u.tmp", path, own).text);
-    make_folders_of(file);
+    make_folders_of(file, replaces);
     int fd = open(fresh.text, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0640);
     bool ok = fd >= 0 && write_all(fd, data) && (s->is_temporary || fdatasync(fd) == 0) &&
               (replaces ? rename(fresh.text, file.text) == 0
@@ -253,7 +253,7 @@ enum cli_exit store_look_at(struct store *s, const char *path)
 
 enum cli_exit store_link(struct store *s, const char *from, const char *to)
 {
-    make_folders_of(file_of(s, to));
+    make_folders_of(file_of(s, to), true);
     return link(file_of(s, from).text, file_of(s, to).text) == 0 ? CLI_OK : fail(s, "link", from);
 }
 

@@ -46,7 +46,7 @@ struct store_path store_step_up(struct store *s);
  * no such file. */
 enum cli_exit store_put(struct store *s, const char *path, struct bytes data);
 /* The same, but returns CLI_REFUSED if the file exists. An S3 server that ignores If-None-Match
- * replaces it. */
+ * replaces it. The folder above the file's own must exist. */
 enum cli_exit store_put_new(struct store *s, const char *path, struct bytes data);
 /* Reads the file, replacing the contents of *out. */
 enum cli_exit store_get(struct store *s, const char *path, struct buf *out);

@@ -349,6 +349,10 @@ def test_the_archive_moves_on_when_another_backup_prunes_its_own(tmp_path):
         assert value_at(tmp_path / "b", target) == b"after"
 
 
+def pieces_in(url):
+    return sorted(glob.glob(f"{url}/*/archive/*[0-9]"))
+
+
 def mount(tmp_path, name):
     """Puts another folder in the place of the backups, all at once, as a mount does."""
     (tmp_path / name).mkdir(exist_ok=True)
@@ -365,26 +369,29 @@ def test_the_archive_waits_for_a_folder_that_is_not_mounted(begins_on, tmp_path)
         create(url, node)
         mount(tmp_path, begins_on)
         with running(tmp_path, node) as run:
-            await_archive(url, now())
+            soon(lambda: len(pieces_in(url)) > 3)
             mount(tmp_path, "mount-point")
             call(node, "SET", "k", "meanwhile")
             let_pass(0.01, "the moment differs from that of any write")
             meanwhile = now()
-            soon(lambda: begins_on != "share" or "has none now" in run.said())
+            if begins_on == "share":
+                soon(lambda: "has none now" in run.said())
+                assert not os.listdir(url)
+            else:
+                await_archive(url, meanwhile)
             call(node, "SET", "k", "after")
             mount(tmp_path, "share")
             await_archive(url, now())
         done("backup", "verify", url)
         assert [value_at(url, target, *at) for at in (["--at", meanwhile], [])] == [b"meanwhile", b"after"]
-        assert len(listed(url)) == 1 and len(os.listdir(tmp_path / "mount-point")) <= 1
 
 
 def test_an_archive_that_lacks_a_piece_ends_there_and_is_replaced(tmp_path):
     url = tmp_path / "b"
     with start_moon(**OPTIONS) as node, start_moon() as target:
         with running(tmp_path, node):
-            soon(lambda: len(glob.glob(f"{url}/*/archive/*[0-9]")) > 3)
-        os.remove(sorted(glob.glob(f"{url}/*/archive/*[0-9]"))[1])
+            soon(lambda: len(pieces_in(url)) > 3)
+        os.remove(pieces_in(url)[1])
         assert value_at(url, target, "--at", listed(url)[0]["until"]) is None
         assert "the piece before it is missing" in ctl("restore", url, "-p", target.port)[2]
         call(node, "SET", "k", "after")
