@@ -944,7 +944,7 @@ uint32_t conn_pend(struct conn *c)
     return c->pends_head + c->pends_count - 1;
 }
 
-struct pend *conn_pend_at(struct conn *c, uint32_t number)
+struct pend *conn_pend_at(const struct conn *c, uint32_t number)
 {
     if (number - c->pends_head >= c->pends_count) return NULL;
     return &c->pends[number & (c->pends_cap - 1)];

@@ -367,7 +367,7 @@ void conn_push_first(struct conn *c, struct bytes wire);
 /* Adds a placeholder for a reply that arrives later, and returns its number. */
 uint32_t conn_pend(struct conn *c);
 /* Returns NULL if that placeholder has left the queue. */
-struct pend *conn_pend_at(struct conn *c, uint32_t number);
+struct pend *conn_pend_at(const struct conn *c, uint32_t number);
 /* Fills a placeholder with its reply, and moves all replies that are now in order to `out`. */
 void conn_answer(struct conn *c, uint32_t number, struct bytes wire);
 /* Like conn_answer(), but a large reply becomes the connection's output buffer. A copy would pause the

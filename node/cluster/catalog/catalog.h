@@ -21,6 +21,9 @@ bool catalog_takes(const struct conn *c, const struct request *rq);
 /* Replaces the command spec of a request that catalog_takes() accepts with one that sends it to
  * the catalog. The request then needs no slot and no primary. */
 void catalog_take(struct request *rq);
+/* Returns true if a change is all that the connection waits for. Its reply rests on the Raft log
+ * alone, unless it is part of an EXEC's, which can hold the results of writes. */
+bool catalog_has_all_pends(const struct conn *c);
 
 /* Returns true if a flush has indexes or dictionaries to drop in this workspace. An empty scope
  * means outside all workspaces. */

@@ -431,6 +431,12 @@ bool change__is_awaited(const struct conn *c)
     return c->module[CONN_MODULE(catalog)] != NULL;
 }
 
+bool catalog_has_all_pends(const struct conn *c)
+{
+    return change__is_awaited(c) && c->pends_count == 1 &&
+           conn_pend_at(c, c->pends_head)->join == NULL;
+}
+
 static void reply(struct call *call, void *arg, const struct bytes *parts, uint32_t count)
 {
     struct pending *c = arg;

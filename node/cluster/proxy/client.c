@@ -1,6 +1,7 @@
 /* node/cluster/proxy/client.c: a connection's proxy state, and the worker hooks that drive it. Socket and
  * timer callbacks only put a client on the ready list. Forwarded requests (jobs) complete in one
  * place, go_on(), at the start of an event-loop iteration. */
+#include "node/cluster/catalog/catalog.h"
 #include "node/cluster/proxy/proxy_priv.h"
 #include "node/data/replication/group/receipts.h"
 #include "shard/exec/engines.h"
@@ -175,6 +176,7 @@ static bool is_share(const struct cmd_spec *spec)
 bool proxy_has_all_pends(const struct conn *c)
 {
     const struct proxy_client *p = proxy__of(c);
+    if (catalog_has_all_pends(c)) return true;
     return p != NULL && conn_traits(c).runs_elsewhere &&
            (p->jobs == NULL || !(p->jobs->flags & JOB_ASKS)) &&
            (c->pends_count == 1 || config.strict_order);

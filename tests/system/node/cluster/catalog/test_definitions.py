@@ -268,7 +268,8 @@ def test_a_busy_node_is_waited_for_longer_than_a_silent_one():
         assert busy.call("FT.DICTDUMP", "words") == [b"ant"]
 
 
-def test_changes_that_keep_coming_hold_up_neither_a_handover_nor_the_new_primary():
+@pytest.mark.parametrize("before", [[], [("SET", "k", 1)]], ids=["alone", "behind a write"])
+def test_changes_that_keep_coming_hold_up_neither_a_handover_nor_the_new_primary(before):
     with start_cluster(primaries=1, replicas=1, shards=1) as cluster:
         group, longest, changes, is_over = cluster.nodes, [0.0], itertools.count(), threading.Event()
         group[0].call("FT.DICTADD", "words", "first")
@@ -278,12 +279,12 @@ def test_changes_that_keep_coming_hold_up_neither_a_handover_nor_the_new_primary
             with node.client() as c:
                 while not is_over.is_set():
                     began = time.monotonic()
-                    c.pipeline([("FT.DICTADD", "words", next(changes))])
+                    c.pipeline([*before, ("FT.DICTADD", "words", next(changes))])
                     longest[0] = max(longest[0], time.monotonic() - began)
 
         def change_primaries():
             try:
-                for heir in group[::-1] * (3 if FULL else 1):
+                for heir in group[::-1] * 3:
                     in_sync(group)
                     hand_over(heir)
             finally:
