@@ -132,7 +132,7 @@ UNDER_ASAN = {"MOON_BIN": f"{ROOT}/build/asan/moon", "ASAN_OPTIONS": "detect_lea
 SMALL_QUARANTINE = {"ASAN_OPTIONS": "detect_leaks=0:quarantine_size_mb=4:thread_local_quarantine_size_kb=64"}
 UNDER_TSAN = {"MOON_BIN": f"{ROOT}/build/tsan/moon", "TSAN_OPTIONS": "halt_on_error=1 atexit_sleep_ms=0"}
 ASAN_NODE, TSAN_NODE, RELEASED, REFERENCE = ("build-asan-node",), ("build-tsan-node",), ("build-released",), ("build-reference",)
-AMPLIFIER = ("amplified", "built_up", "cold")
+AMPLIFIER = ("amplified", "built_up", "cold", "dense", "planted")
 CHART = ("chart",)  # Its tests mostly wait, so they run beside the others of their folder.
 IMAGE, SIXTEEN = "the_image", "on_sixteen_cpus"
 PLANTED = [patch.stem for patch in ROOT.glob("tests/planted/*.patch")]
@@ -176,8 +176,9 @@ FULL = [
            whole=True),
     pytest("image", "the container image is built and serves", "tests/packaging", ("package",), env=LONG, args=["-k", IMAGE], also="packaging", whole=True),
     pytest("chart", "the chart and its pods", "tests/packaging", CHART, env=LONG, needs=RELEASED, also="packaging"),
-    pytest("amplifier-long", "two rounds of the amplifier", "tests/storm", AMPLIFIER, needs=RELEASED, env={**LONG, "MOON_AMPLIFY_ROUNDS": "2"}),
-    pytest("storm-long", "the same, longer and on more seeds", "tests/storm", without=AMPLIFIER, needs=(*ASAN, *REFERENCE), env={**LONG, "MOON_STORMS": "6"}),
+    pytest("amplifier-long", f"two rounds of the amplifier, and a third of the states of a tenant, with {' '.join(PART)}", "tests/storm", AMPLIFIER,
+           args=PART, needs=(*ASAN, *RELEASED), env={**LONG, "MOON_AMPLIFY_ROUNDS": "2"}),
+    pytest("storm-long", "the same, longer and on more seeds", "tests/storm", without=AMPLIFIER, needs=REFERENCE, env={**LONG, "MOON_STORMS": "6"}),
     pytest("failover-full", "30 faults of a cluster under load", "tests/history", ("failover_faults",), env={**LONG, "MOON_FAILOVER_ROUNDS": "30"}),
     pytest("history-full", "the same, two minutes", "tests/history", ("history",), env={"MOON_HISTORY_SECONDS": "120"}),
     pytest("history-across", "the same at the one address of three groups", "tests/history", ("across_history",), env=LONG),
