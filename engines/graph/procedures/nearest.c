@@ -1,9 +1,11 @@
 /* engines/graph/procedures/nearest.c: db.idx.vector.queryNodes and queryRelationships. */
 #include "engines/graph/procedures/derived_priv.h"
 #include "engines/graph/store/valid.h"
+#include "shard/base/memory/veto.h"
 
 #define STEP_US 20
 #define STEP_WORK 1000
+#define HIT_BYTES 32u /* A search has each hit in three heaps, and in its list of results. */
 
 struct nearest_query {
     const struct gidset *indexes; /* A set that contains only `d`. */
@@ -11,6 +13,7 @@ struct nearest_query {
     struct gvalue vector;
     struct gdrift drift;
     struct gqueue ranked;
+    struct work_memory search_memory; /* The search allocates outside the query's pools. */
 };
 
 /* Ranks one hit, recomputing its distance from the vector in the query's snapshot. */
@@ -56,6 +59,9 @@ static bool find_shown(struct gctx *c, struct nearest_query *q, uint64_t k)
         struct vector_search *search = NULL;
         q->ranked = (struct gqueue){0};
         if (all == 0) return gderived__end_drift(c, q->indexes, &q->drift);
+        if (!work_memory_resize(&q->search_memory, (size_t)query.k * HIT_BYTES) &&
+            !c->is_unlimited && !veto_is_exempt())
+            return gctx_fail(c, "%s", ERR_BUDGET);
         if (vector_search_new(q->d->vectors, &query, &search) != RC_OK)
             return gctx_fail(
                 c, "ArgumentError: the numbers of this vector are too large to search with");
@@ -80,9 +86,11 @@ static bool nearest(struct gctx *c, struct gprocedure_call *call, bool edges)
     if (vector.len != d->dimension)
         return gctx_fail(c, "ArgumentError: Vector dimension mismatch, expected %u but got %u",
                          d->dimension, vector.len);
-    struct nearest_query q = {.indexes = &indexes, .d = d, .vector = vector};
+    struct nearest_query q = {
+        .indexes = &indexes, .d = d, .vector = vector, .search_memory.tenant = c->memory.tenant};
     bool ok = gderived__open(c, &indexes) && gderived__begin_drift(c, &indexes, &q.drift) &&
               find_shown(c, &q, (uint64_t)k.i);
+    work_memory_release(&q.search_memory);
     for (uint32_t i = 0; ok && i < q.drift.ids.count; i++)
         ok = gctx_work(c, 20 + vector.len) && rank(c, &q, q.drift.ids.items[i].id);
     gderived__close(c, &indexes);
