@@ -66,7 +66,7 @@ def test_vector_stores_on_a_cluster():
 
 def test_the_oldest_redis_py_follows_a_cluster(tmp_path):
     python = python_with(tmp_path, "redis==6.0.0", "pytest", "pytest-timeout")
-    run(python, "-m", "pytest", "-q", "tests/sdk/test_python_cluster.py", "tests/sdk/test_python_documents.py", cwd=ROOT)
+    run(python, "-m", "pytest", "-q", *(f"tests/sdk/test_python_{name}.py" for name in ("cluster", "documents", "retries")), cwd=ROOT)
 
 
 @pytest.mark.parametrize("source", ["crate", "git"])

@@ -257,7 +257,7 @@ class Router:
         name = words[0].lower()
         if name not in self._specs:
             try:
-                self._specs[name] = _spec_of((yield from self.run(lambda c: ask(c, "COMMAND", "INFO", name), repeatable=True))[0])
+                self._specs[name] = _spec_of((yield from self._ask_any("COMMAND", "INFO", name))[0])
             except exceptions.NoPermissionError:
                 self._specs[name] = _Spec()
         if name in _WHOLE_CLUSTER and not self._proxies:
@@ -267,6 +267,15 @@ class Router:
             spec = spec.subcommands.get(_text(words[1]).lower(), spec)
         at = 3 if name in _SCRIPTS and len(words) > 3 and _text(words[2]) != "0" else spec.first_key
         return self.slot_of(words[at]) if 0 < at < len(words) else None, spec.repeatable
+
+    def _ask_any(self, *words: Any) -> Flow[Any]:
+        if self.clustered:
+            return (yield from self.run(lambda connection: ask(connection, *words), repeatable=True))
+        connection = yield from self._take(self.pool)
+        try:
+            return (yield from ask(connection, *words))
+        finally:
+            yield from self.release(connection)
 
     # ---- Connections
 

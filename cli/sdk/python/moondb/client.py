@@ -11,6 +11,7 @@ from redis.exceptions import MovedError
 from ._cluster import Flow, RoutedPool, Router, ask, parse_address, pool_like, run_async, run_blocking, sets_connection_state
 from ._namespaces import Namespaces
 from ._operation import Async, Blocking
+from ._retries import attempt, inherit_default_retries, note_default_retries, send
 from .pipeline import AsyncPipeline, Pipeline
 from .txn import AsyncTxnCommands, TxnCommands
 
@@ -42,7 +43,7 @@ def _execute(client: Any, plain: Callable[..., Any], args: tuple[Any, ...], opti
     router: Router = client._router
     if not (yield from router.detect()):
         try:
-            return (yield plain(*args, **options))
+            return (yield from send(router, plain, args, options))
         except MovedError:  # The node has joined a cluster since it was detected as standalone.
             if not router.detect_again():
                 raise
@@ -69,6 +70,7 @@ def _route_subscriber(router: Router, subscriber: Any) -> Any:
 def _in_workspace(client: Any, workspace_id: str, token: str | None) -> Any:
     """Makes WS AUTH part of each connection's handshake. Sent as a command, it would bind only one connection of the pool."""
     pool = pool_like(client.connection_pool, lambda connection: ask(connection, "WS", "AUTH", workspace_id, *([token] if token else [])))
+    inherit_default_retries(pool, client.connection_pool)
     bound = client.from_pool(pool)
     bound._router = client._router.for_pool(pool)
     return bound
@@ -85,6 +87,7 @@ class MoonClient(Namespaces[Blocking], redis.Redis):
         self, *args: Any, follow_cluster: bool = True, seeds: Sequence[str] = (), failover_timeout: float = _FAILOVER_TIMEOUT, **kwargs: Any
     ) -> None:
         super().__init__(*args, **kwargs)
+        note_default_retries(self, kwargs)
         self._router = _router_for(self.connection_pool, follow_cluster and self.connection is None, seeds, failover_timeout)
 
     def _runner(self) -> Blocking:
@@ -100,6 +103,9 @@ class MoonClient(Namespaces[Blocking], redis.Redis):
 
     def execute_command(self, *args: Any, **options: Any) -> Any:
         return run_blocking(_execute(self, super().execute_command, args, options))
+
+    def _send_command_parse_response(self, conn: Any, command_name: Any, *args: Any, **options: Any) -> Any:
+        return run_blocking(attempt(self._router, super()._send_command_parse_response, conn, args, options))
 
     def pipeline(self, transaction: bool = True, shard_hint: Any = None) -> Pipeline:
         """In a cluster it takes keys of any nodes. A batch that need not be atomic is faster with transaction=False."""
@@ -138,6 +144,7 @@ class AsyncMoonClient(Namespaces[Async], redis.asyncio.Redis):  # type: ignore[m
         self, *args: Any, follow_cluster: bool = True, seeds: Sequence[str] = (), failover_timeout: float = _FAILOVER_TIMEOUT, **kwargs: Any
     ) -> None:
         super().__init__(*args, **kwargs)
+        note_default_retries(self, kwargs)
         self._router = _router_for(self.connection_pool, follow_cluster and not self.single_connection_client, seeds, failover_timeout)
 
     def _runner(self) -> Async:
@@ -153,6 +160,9 @@ class AsyncMoonClient(Namespaces[Async], redis.asyncio.Redis):  # type: ignore[m
 
     async def execute_command(self, *args: Any, **options: Any) -> Any:
         return await run_async(_execute(self, super().execute_command, args, options))
+
+    async def _send_command_parse_response(self, conn: Any, command_name: Any, *args: Any, **options: Any) -> Any:
+        return await run_async(attempt(self._router, super()._send_command_parse_response, conn, args, options))
 
     def pipeline(self, transaction: bool = True, shard_hint: str | None = None) -> AsyncPipeline:
         """In a cluster it takes keys of any nodes. A batch that need not be atomic is faster with transaction=False."""

@@ -9,6 +9,7 @@ import redis.asyncio
 from ._cluster import Flow, run_async, run_blocking
 from ._namespaces import Namespaces
 from ._operation import RAW, Async, Blocking, Queued, Steps
+from ._retries import after_failed_pipeline, before_pipeline
 
 _SEVERAL = "this call takes several commands, each after the reply of the one before: make it on the client, or in client.txn"
 
@@ -59,6 +60,7 @@ class _Operations(Namespaces[Queued]):
         return [item if place in self._waiting else _decoded(item, connection.encoder) for place, item in enumerate(reply)]
 
     def _finish(self, plain: Callable[[bool], Any], raise_on_error: bool) -> Flow[list[Any]]:
+        yield from before_pipeline(self._client.router, self)
         waiting, commands = self._waiting, [args for args, _ in cast(Any, self).command_stack]
         results: list[Any] = yield plain(raise_on_error)
         for args, result in zip(commands, results, strict=False):
@@ -83,6 +85,10 @@ class Pipeline(_Operations, redis.client.Pipeline):
     def execute(self, raise_on_error: bool = True) -> list[Any]:
         return run_blocking(self._finish(super().execute, raise_on_error))
 
+    def _disconnect_raise_on_watching(self, conn: Any, error: Exception, *more: Any) -> None:
+        run_blocking(after_failed_pipeline(self._client.router, self, conn, error))
+        super()._disconnect_raise_on_watching(conn, error, *more)
+
     def __enter__(self) -> Pipeline:
         return self
 
@@ -97,6 +103,10 @@ class AsyncPipeline(_Operations, redis.asyncio.client.Pipeline):  # type: ignore
 
     async def execute(self, raise_on_error: bool = True) -> list[Any]:
         return await run_async(self._finish(super().execute, raise_on_error))
+
+    async def _disconnect_raise_on_watching(self, conn: Any, error: Exception, *more: Any) -> None:
+        await run_async(after_failed_pipeline(self._client.router, self, conn, error))
+        await super()._disconnect_raise_on_watching(conn, error, *more)
 
     async def __aenter__(self) -> AsyncPipeline:
         return self
