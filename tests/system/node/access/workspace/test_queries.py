@@ -538,8 +538,9 @@ def test_a_cluster_keeps_little_of_dropped_indexes():
 @pytest.mark.parametrize(("write", "count", "query"), [
     (lambda i: ("TS.ADD", i, 1, 1, "LABELS", "a", "b", "c", i), 20_000, ("TS.MGET", "WITHLABELS", "FILTER", "a=b")),
     # The filter makes each search take many slices. Searches that end in their first one never hold memory at the same time.
-    (lambda i: ("VADD", "v", "VALUES", 2, 1, i, i, "M", 4, "EF", 4, "SETATTR", '{"a":1}'), 30_000,
-     ("VSIM", "v", "ELE", 1, "COUNT", 10 ** 6, "TRUTH", "FILTER", ".a + .a + .a > 0"))], ids=["series", "vectors"])
+    pytest.param(lambda i: ("VADD", "v", "VALUES", 2, 1, i, i, "M", 4, "EF", 4, "SETATTR", '{"a":1}'), 30_000,
+                 ("VSIM", "v", "ELE", 1, "COUNT", 10 ** 6, "TRUTH", "FILTER", ".a + .a + .a > 0"),
+                 marks=pytest.mark.skipif(is_sanitized(), reason="under a sanitizer these searches take minutes of CPU"))], ids=["series", "vectors"])
 def test_a_crowd_of_forwarded_queries_is_charged_where_they_run(write, count, query):
     """No engine counts these, and together they would take several hundred megabytes."""
     with start_cluster(2, shards=2, args=["--workspace-time-share", 100]) as cluster:
