@@ -21,7 +21,7 @@ class Cutter(socketserver.ThreadingTCPServer):
 
     def __init__(self, port):
         super().__init__(("127.0.0.1", 0), None)
-        self.node_port, self.cut_at, self.clients = port, None, []
+        self.node_port, self.cut_at, self.swallows, self.clients = port, None, None, []
 
     def finish_request(self, request, _):
         self.clients.append(request)
@@ -33,6 +33,9 @@ class Cutter(socketserver.ThreadingTCPServer):
                     while b"all-has-run" not in replies:
                         replies += node.recv(1 << 16)
                     return
+                if self.swallows and self.swallows in data:
+                    self.swallows = None
+                    continue
                 (node if source is request else request).sendall(data)
 
 
@@ -56,7 +59,8 @@ def fixture_connect(request, cutter, done):
     clients = []
 
     def connect(**options):
-        clients.append(request.param(host="127.0.0.1", port=cutter.server_address[1], follow_cluster=False, socket_timeout=HANG_SECONDS, **options))
+        options = {"socket_timeout": HANG_SECONDS, "max_connections": 1 + options.get("single_connection_client", 0), **options}
+        clients.append(request.param(host="127.0.0.1", port=cutter.server_address[1], follow_cluster=False, **options))
         return clients[-1]
 
     yield connect
@@ -87,6 +91,33 @@ def test_a_write_whose_reply_is_lost_runs_once(connect, cutter, done, way, singl
     with pytest.raises(redis.ConnectionError):
         done(SENDERS[way](db, done, "incr"))
     assert done(db.get("n")) == b"1"
+
+
+def test_so_does_a_write_between_watch_and_multi(connect, cutter, done):
+    db = connect()
+    pipeline = db.pipeline()
+    done(pipeline.watch("n"))
+    cutter.cut_at = b"INCRBY"
+    with pytest.raises(redis.ConnectionError):
+        done(pipeline.incr("n"))
+    done(pipeline.reset())
+    assert done(db.get("n")) == b"1"
+
+
+def test_a_read_between_watch_and_multi_asks_for_another_try(connect, cutter, done):
+    pipeline = connect().pipeline()
+    done(pipeline.watch("n"))
+    cutter.cut_at = b"STRLEN"
+    with pytest.raises(redis.WatchError):
+        done(pipeline.strlen("n"))
+
+
+def test_a_blocking_pop_outlasts_the_timeout_of_the_socket(connect, cutter, done):
+    """The relay swallows the first request, as if it waited."""
+    db = connect(socket_timeout=2)
+    done(db.rpush("jobs", 1))
+    cutter.swallows = b"BLPOP"
+    assert tuple(done(db.blpop("jobs", HANG_SECONDS))) == (b"jobs", b"1")
 
 
 def test_a_method_of_a_namespace_runs_once_in_a_workspace(connect, cutter, done):

@@ -39,6 +39,7 @@ _STATEFUL = {"auth", "multi", "watch", "readonly", "reset", "txn.begin", "txn be
 _OPTIONS = {"select", "client durability", "client no-touch", "client no-evict", "client setname"}
 # These commands are safe to run twice, although they are not marked read-only.
 _REPEATABLE = {"ping", "info", "cdc.read", "cdc.slot|advance", "cdc.slot|list", "mq|pop", "mq|extend", "temporal.snapshot_at"}
+_REPEATABLE |= {"echo", "time", "watch", "config|get", "script|exists", "script|load"}
 
 
 def run_blocking[T](flow: Flow[T]) -> T:
@@ -131,6 +132,7 @@ class _Spec(NamedTuple):
 
     first_key: int = 0
     repeatable: bool = False
+    blocks: bool = False
     subcommands: dict[str, _Spec] | None = None
 
 
@@ -138,7 +140,7 @@ def _spec_of(row: Any) -> _Spec:
     if not row:
         return _Spec()
     subcommands = {_text(sub[0]).partition("|")[2].lower(): _spec_of(sub) for sub in row[9]}
-    return _Spec(row[3], b"readonly" in row[2] or _text(row[0]).lower() in _REPEATABLE, subcommands)
+    return _Spec(row[3], b"readonly" in row[2] or _text(row[0]).lower() in _REPEATABLE, b"blocking" in row[2], subcommands)
 
 
 class Router:
@@ -251,31 +253,31 @@ class Router:
         """Returns the key's slot, or None in a workspace, where the server adds a prefix to each key."""
         return None if self._guide else key_slot(bytes(self.pool.get_encoder().encode(key)))
 
+    def spec_of(self, args: Sequence[Any], connection: Any = None) -> Flow[_Spec]:
+        """Returns what the server says about a command. For a new name it asks on the connection, or else at any node."""
+        words = [*_text(args[0]).split(), *args[1:2]]
+        name = words[0].lower()
+
+        def talk(asked: Any) -> Flow[Any]:
+            return ask(asked, "COMMAND", "INFO", name)
+
+        if name not in self._specs:
+            try:
+                self._specs[name] = _spec_of((yield from (talk(connection) if connection else self.run(talk, repeatable=True)))[0])
+            except exceptions.NoPermissionError:
+                self._specs[name] = _Spec()
+        spec = self._specs[name]
+        return spec.subcommands.get(_text(words[1]).lower(), spec) if spec.subcommands and len(words) > 1 else spec
+
     def describe(self, args: Sequence[Any]) -> Flow[tuple[int | None, bool]]:
         """Returns the slot of a command's first key, and whether the command is safe to run twice."""
         words = [*_text(args[0]).split(), *args[1:6]]
         name = words[0].lower()
-        if name not in self._specs:
-            try:
-                self._specs[name] = _spec_of((yield from self._ask_any("COMMAND", "INFO", name))[0])
-            except exceptions.NoPermissionError:
-                self._specs[name] = _Spec()
+        spec = yield from self.spec_of(args)
         if name in _WHOLE_CLUSTER and not self._proxies:
             raise exceptions.NoPermissionError(f"{name.upper()} would cover one node only: give the user the right +client|capa")
-        spec = self._specs[name]
-        if spec.subcommands and len(words) > 1:
-            spec = spec.subcommands.get(_text(words[1]).lower(), spec)
         at = 3 if name in _SCRIPTS and len(words) > 3 and _text(words[2]) != "0" else spec.first_key
         return self.slot_of(words[at]) if 0 < at < len(words) else None, spec.repeatable
-
-    def _ask_any(self, *words: Any) -> Flow[Any]:
-        if self.clustered:
-            return (yield from self.run(lambda connection: ask(connection, *words), repeatable=True))
-        connection = yield from self._take(self.pool)
-        try:
-            return (yield from ask(connection, *words))
-        finally:
-            yield from self.release(connection)
 
     # ---- Connections
 

@@ -30,11 +30,11 @@ def note_default_retries(client: Any, arguments: dict[str, Any]) -> None:
 
 
 def inherit_default_retries(pool: Any, parent: Any) -> None:
-    if _has_default_retries(parent):
+    if has_default_retries(parent):
         pool._moon_default_retry = parent._moon_default_retry
 
 
-def _has_default_retries(pool: Any) -> bool:
+def has_default_retries(pool: Any) -> bool:
     return pool.connection_kwargs.get("retry") is getattr(pool, "_moon_default_retry", False)
 
 
@@ -54,10 +54,13 @@ def _is_closed(connection: Any) -> bool:
     return bool(poll.poll(0))
 
 
-def _are_repeatable(router: Router, commands: Sequence[Sequence[Any]]) -> Flow[bool]:
+def _may_repeat(router: Router, connection: Any, commands: Sequence[Sequence[Any]], error: Exception) -> Flow[bool]:
+    """It asks on the failed connection, because the pool may have no other. A blocking command can outlast the socket's timeout."""
+    yield connection.disconnect()
     try:
         for args in commands:
-            if not (yield from router.describe(args))[1]:
+            spec = yield from router.spec_of(args, connection)
+            if not (spec.repeatable or (spec.blocks and isinstance(error, redis.TimeoutError))):
                 return False
     except redis.RedisError:
         return False
@@ -67,9 +70,9 @@ def _are_repeatable(router: Router, commands: Sequence[Sequence[Any]]) -> Flow[b
 # ---- Commands
 
 
-def send(router: Router, plain: Callable[..., Any], args: Sequence[Any], options: dict[str, Any]) -> Flow[Any]:
+def send(plain: Callable[..., Any], args: Sequence[Any], options: dict[str, Any], *, guarded: bool) -> Flow[Any]:
     try:
-        return (yield plain(*args, **options, **{_GUARDED: _has_default_retries(router.pool)}))
+        return (yield plain(*args, **options, **{_GUARDED: guarded}))
     except _MayHaveRun as lost:
         error = lost.error
     raise error
@@ -85,11 +88,10 @@ def attempt(router: Router, plain: Callable[..., Any], connection: Any, args: Se
     try:
         return (yield plain(connection, args[0], *args, **options))
     except LOST as error:
-        if did_not_run(error) or isinstance(error, redis.AuthenticationError):
+        was_refused = did_not_run(error) or isinstance(error, redis.AuthenticationError)
+        if was_refused or (yield from _may_repeat(router, connection, [args], error)):
             raise
-        yield connection.disconnect()
-        if (yield from _are_repeatable(router, [args])):
-            raise
+        yield connection.disconnect()  # The question may have opened a new one, which watches nothing.
         raise _MayHaveRun(error) from error
 
 
@@ -98,7 +100,28 @@ def attempt(router: Router, plain: Callable[..., Any], connection: Any, args: Se
 
 def _would_be_repeated(router: Router, pipeline: Any) -> bool:
     """After WATCH, redis-py asks the program to try again, with WatchError."""
-    return bool(pipeline.watching or (_has_default_retries(router.pool) and not router.clustered))
+    return bool(pipeline.watching or (has_default_retries(router.pool) and not router.clustered))
+
+
+def _end_watch(pipeline: Any) -> Flow[None]:
+    yield pipeline.connection.disconnect()
+    pipeline.watching = False
+    yield pipeline.reset()
+    raise redis.WatchError("A ConnectionError occurred while watching one or more keys")
+
+
+def send_immediately(router: Router, pipeline: Any, plain: Callable[..., Any], args: Sequence[Any], options: dict[str, Any]) -> Flow[Any]:
+    """Runs a command between WATCH and MULTI. It learns what is safe to repeat first, while the node still answers."""
+    if pipeline.watching:
+        if _is_closed(pipeline.connection):
+            yield from _end_watch(pipeline)
+        try:
+            yield from router.spec_of(args, pipeline.connection)
+        except LOST:
+            yield from _end_watch(pipeline)
+        except redis.ResponseError:
+            pass  # The command itself gets the same refusal, or none.
+    return (yield from send(plain, args, options, guarded=pipeline.watching))
 
 
 def before_pipeline(router: Router, pipeline: Any) -> Flow[None]:
@@ -106,21 +129,19 @@ def before_pipeline(router: Router, pipeline: Any) -> Flow[None]:
     if not pipeline.command_stack or not _would_be_repeated(router, pipeline):
         return
     pipeline.connection = pipeline.connection or (yield pipeline.connection_pool.get_connection())
-    if not _is_closed(pipeline.connection):
-        return
-    yield pipeline.connection.disconnect()
-    if pipeline.watching:
-        pipeline.watching = False
-        yield pipeline.reset()
-        raise redis.WatchError("A ConnectionError occurred while watching one or more keys")
+    if _is_closed(connection := pipeline.connection):
+        if pipeline.watching:
+            yield from _end_watch(pipeline)
+        pipeline.connection = None
+        yield connection.disconnect()
+        yield pipeline.connection_pool.release(connection)
 
 
 def after_failed_pipeline(router: Router, pipeline: Any, connection: Any, error: Exception) -> Flow[None]:
     """Raises the error if a write may have run, and would be repeated."""
     if did_not_run(error) and (pipeline.transaction or pipeline.explicit_transaction):
         return  # Outside a transaction, the other commands may have run.
-    if _would_be_repeated(router, pipeline):
-        yield connection.disconnect()
-        if not (yield from _are_repeatable(router, [args for args, _ in pipeline.command_stack])):
-            pipeline.watching = False
-            raise error
+    commands = [args for args, _ in pipeline.command_stack]
+    if _would_be_repeated(router, pipeline) and not (yield from _may_repeat(router, connection, commands, error)):
+        pipeline.watching = False
+        raise error

@@ -11,7 +11,7 @@ from redis.exceptions import MovedError
 from ._cluster import Flow, RoutedPool, Router, ask, parse_address, pool_like, run_async, run_blocking, sets_connection_state
 from ._namespaces import Namespaces
 from ._operation import Async, Blocking
-from ._retries import attempt, inherit_default_retries, note_default_retries, send
+from ._retries import attempt, has_default_retries, inherit_default_retries, note_default_retries, send
 from .pipeline import AsyncPipeline, Pipeline
 from .txn import AsyncTxnCommands, TxnCommands
 
@@ -43,7 +43,7 @@ def _execute(client: Any, plain: Callable[..., Any], args: tuple[Any, ...], opti
     router: Router = client._router
     if not (yield from router.detect()):
         try:
-            return (yield from send(router, plain, args, options))
+            return (yield from send(plain, args, options, guarded=has_default_retries(router.pool)))
         except MovedError:  # The node has joined a cluster since it was detected as standalone.
             if not router.detect_again():
                 raise

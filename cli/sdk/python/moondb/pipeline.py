@@ -9,7 +9,7 @@ import redis.asyncio
 from ._cluster import Flow, run_async, run_blocking
 from ._namespaces import Namespaces
 from ._operation import RAW, Async, Blocking, Queued, Steps
-from ._retries import after_failed_pipeline, before_pipeline
+from ._retries import after_failed_pipeline, attempt, before_pipeline, send_immediately
 
 _SEVERAL = "this call takes several commands, each after the reply of the one before: make it on the client, or in client.txn"
 
@@ -85,6 +85,12 @@ class Pipeline(_Operations, redis.client.Pipeline):
     def execute(self, raise_on_error: bool = True) -> list[Any]:
         return run_blocking(self._finish(super().execute, raise_on_error))
 
+    def immediate_execute_command(self, *args: Any, **options: Any) -> Any:
+        return run_blocking(send_immediately(self._client.router, self, super().immediate_execute_command, args, options))
+
+    def _send_command_parse_response(self, conn: Any, command_name: Any, *args: Any, **options: Any) -> Any:
+        return run_blocking(attempt(self._client.router, super()._send_command_parse_response, conn, args, options))
+
     def _disconnect_raise_on_watching(self, conn: Any, error: Exception, *more: Any) -> None:
         run_blocking(after_failed_pipeline(self._client.router, self, conn, error))
         super()._disconnect_raise_on_watching(conn, error, *more)
@@ -103,6 +109,12 @@ class AsyncPipeline(_Operations, redis.asyncio.client.Pipeline):  # type: ignore
 
     async def execute(self, raise_on_error: bool = True) -> list[Any]:
         return await run_async(self._finish(super().execute, raise_on_error))
+
+    async def immediate_execute_command(self, *args: Any, **options: Any) -> Any:
+        return await run_async(send_immediately(self._client.router, self, super().immediate_execute_command, args, options))
+
+    async def _send_command_parse_response(self, conn: Any, command_name: Any, *args: Any, **options: Any) -> Any:
+        return await run_async(attempt(self._client.router, super()._send_command_parse_response, conn, args, options))
 
     async def _disconnect_raise_on_watching(self, conn: Any, error: Exception, *more: Any) -> None:
         await run_async(after_failed_pipeline(self._client.router, self, conn, error))
