@@ -120,6 +120,23 @@ def test_a_blocking_pop_outlasts_the_timeout_of_the_socket(connect, cutter, done
     assert tuple(done(db.blpop("jobs", HANG_SECONDS))) == (b"jobs", b"1")
 
 
+def test_a_read_is_repeated_when_the_node_is_back(connect, done, monkeypatch, cutter):
+    db = connect()
+    done(db.set("n", "four"))
+    kind = db.connection_pool.connection_class
+    opens, refusals = kind._connect, [ConnectionRefusedError(111, "Connection refused")]
+
+    def refuse_once(connection):
+        if refusals:
+            raise refusals.pop()
+        return opens(connection)
+
+    monkeypatch.setattr(kind, "_connect", refuse_once)
+    cutter.cut_at = b"STRLEN"
+    assert done(db.strlen("n")) == 4
+    assert not refusals
+
+
 def test_a_method_of_a_namespace_runs_once_in_a_workspace(connect, cutter, done):
     db = connect()
     workspace = done(db.workspace.create("retries"))

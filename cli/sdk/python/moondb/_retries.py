@@ -10,7 +10,7 @@ from typing import Any
 
 import redis
 
-from ._cluster import LOST, Flow, Router, did_not_run
+from ._cluster import LOST, Flow, Router, did_not_run, is_async, run_async, run_blocking
 
 _GUARDED = "_moon_guarded"  # This option tells attempt() that send() is there to catch _MayHaveRun.
 
@@ -55,16 +55,22 @@ def _is_closed(connection: Any) -> bool:
 
 
 def _may_repeat(router: Router, connection: Any, commands: Sequence[Sequence[Any]], error: Exception) -> Flow[bool]:
-    """It asks on the failed connection, because the pool may have no other. A blocking command can outlast the socket's timeout."""
-    yield connection.disconnect()
-    try:
+    """It asks on the failed connection, because the pool may have no other, and waits for a restart as long as a command would."""
+    drive: Callable[[Flow[Any]], Any] = run_async if is_async(router.pool) else run_blocking
+    has_timed_out = isinstance(error, redis.TimeoutError)  # A blocking command can outlast the socket's timeout.
+
+    def are_all_safe() -> Flow[bool]:
         for args in commands:
             spec = yield from router.spec_of(args, connection)
-            if not (spec.repeatable or (spec.blocks and isinstance(error, redis.TimeoutError))):
+            if not (spec.repeatable or (spec.blocks and has_timed_out)):
                 return False
+        return True
+
+    yield connection.disconnect()
+    try:
+        return bool((yield connection.retry.call_with_retry(lambda: drive(are_all_safe()), lambda _: connection.disconnect())))
     except redis.RedisError:
         return False
-    return True
 
 
 # ---- Commands
