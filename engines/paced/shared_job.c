@@ -144,7 +144,7 @@ void shared_jobs_note_costly(const struct shard *shard)
 
 static bool may_have_grown(struct shared_job *e)
 {
-    if (account_must_stop(e->memory.tenant, 0)) {
+    if (account_must_stop(e->memory.tenant, 0) || account_crowds_out_others(e->memory.tenant)) {
         memory_budget.refusals++;
         return false;
     }

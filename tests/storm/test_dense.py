@@ -224,11 +224,9 @@ def send_at_once(tenant, neighbour, commands):
     until(lambda: int(tenant.admin.call("INFO", "clients").split(b"connected_clients:")[1].split()[0]) < 10)
 
 
-@pytest.mark.timeout(600)
-@pytest.mark.full
-@pytest.mark.parametrize("kind", IN_SLICES)
-def test_nor_when_a_crowd_sends_it_to_a_full_node(kind):
-    """The quotas leave the node no memory beyond their sum."""
+@contextlib.contextmanager
+def full_node(kind):
+    """Gives a node, its tenant and the neighbour's client. The quotas leave the node no memory beyond their sum."""
     args = ["--save", "", "--maxmemory", "128mb", "--maxmemory-policy", "allkeys-lru", "--workspace-time-share", 100]
     with start_process(shards=2, appendonly="yes", args=args, prefix=in_container(LIMIT)) as node:
         tenant, neighbour = Workspace(node, "SPREAD", "BYTES", QUOTA), Workspace(node, "SPREAD", "BYTES", "102mb").client()
@@ -237,10 +235,27 @@ def test_nor_when_a_crowd_sends_it_to_a_full_node(kind):
         full = used_at_rest(tenant.admin) + (2 << 20)
         tenant.quota("BYTES", tenant.info()["bytes"] + (1 << 20))
         tenant.admin.call("CONFIG", "SET", "maxmemory", full, "busy-reply-threshold", 50)
+        yield node, tenant, neighbour
+
+
+@pytest.mark.timeout(600)
+@pytest.mark.full
+@pytest.mark.parametrize("kind", IN_SLICES)
+def test_nor_when_a_crowd_sends_it_to_a_full_node(kind):
+    with full_node(kind) as (node, tenant, neighbour):
         for words in [*COMMON[:2], *KINDS[kind][1]]:
             send_at_once(tenant, neighbour, WAYS[list(WAYS)[(SEED - 1) % len(WAYS)]](words))
             assert peak_bytes(node) < LIMIT, words
             assert neighbour.call("DBSIZE") == NEIGHBOURS_KEYS, words
+
+
+@pytest.mark.timeout(600)
+@pytest.mark.full
+def test_a_crowd_of_graph_queries_ends_well_before_all_writes_stop():
+    """Each grows in steps that are too small for the work budget to refuse."""
+    with full_node("graph") as (node, tenant, neighbour):
+        send_at_once(tenant, neighbour, [("GRAPH.QUERY", "k", "CALL algo.pageRank(null, null) YIELD node RETURN count(node)")])
+        assert peak_bytes(node) < LIMIT * 31 // 32
 
 
 @pytest.mark.timeout(600)

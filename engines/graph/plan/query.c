@@ -281,7 +281,8 @@ enum gquery_state gquery_step(struct gquery *q, uint32_t budget_us)
     q->slice_started = clock_ticks();
     /* The work budget does not see a small query, but a workspace can run thousands of them. */
     uint64_t tenant = q->options.memory.tenant, before = account_enter(tenant);
-    if (q->running && account_must_stop(tenant, 0)) gctx_fail(&q->c, "%s", ERR_BUDGET);
+    if (q->running && (account_must_stop(tenant, 0) || account_crowds_out_others(tenant)))
+        gctx_fail(&q->c, "%s", ERR_BUDGET);
     resume(q);
     (void)account_enter(before);
     return q->state;

@@ -9,7 +9,6 @@
 #include "node/requests/dispatch/dispatch_priv.h"
 #include "shard/base/memory/account.h"
 #include "shard/base/memory/budget.h"
-#include "shard/base/memory/headroom.h"
 #include "shard/db/hidden.h"
 #include "shard/exec/engines.h"
 #include "shard/exec/running.h"
@@ -186,18 +185,11 @@ const struct worker_module questions_module = {.init = init,
                                                .cron = cancel_after_eof,
                                                .conn_closed = cancel_closed};
 
-/* Many queries of a workspace can be under way, each growing by too little to ask. They must not take the
- * process up to its last sixty-fourth, where the neighbours' writes stop. */
-static bool crowds_out_neighbours(uint64_t tenant)
-{
-    return unlikely(account_all_are_full) && !account_has_room(tenant, 0) && headroom_is_spent();
-}
-
 /* Ends the query if the part, with `bytes` of answer, may not go on. */
 static void check_memory(struct asked_shard *p, size_t bytes, bool last)
 {
     if (work_memory_resize(&p->memory, bytes) && !account_must_stop(p->memory.tenant, 0) &&
-        (last || !crowds_out_neighbours(p->memory.tenant)))
+        (last || !account_crowds_out_others(p->memory.tenant)))
         return;
     p->question->too_large = true;
     p->question->running.killed = true;
@@ -307,7 +299,7 @@ static void run_join(struct question *q, struct call *c, const struct bytes *par
 static bool may_join(const struct question *q, const struct bytes *parts, uint32_t count)
 {
     if (q->too_large) return false;
-    if (likely(!crowds_out_neighbours(q->tenant))) return true;
+    if (likely(!account_crowds_out_others(q->tenant))) return true;
     size_t bytes = 0;
     for (uint32_t i = 0; i < count; i++)
         bytes += parts[i].len;

@@ -162,6 +162,16 @@ bool account_must_stop(uint64_t tenant, size_t more)
     return (int64_t)min_u64(more, INT64_MAX) > ACCOUNT_STOP_LIMITS * limit_of(a) - holding_of(a);
 }
 
+/* It goes by what is allocated, because a crowd has megabytes of capacity that it has yet to touch. */
+bool account_crowds_out_others(uint64_t tenant)
+{
+    if (likely(!account_all_are_full) || headroom_lately() >= 0) return false;
+    const struct account *a = account__of(tenant);
+    return a != NULL &&
+           holding_of(a) > min_i64(limit_of(a), (int64_t)(budget_limit(budget_use()) / 2)) &&
+           !headroom_has(0);
+}
+
 bool account_takes_work(uint64_t tenant, size_t more)
 {
     return !account_must_stop(tenant, more) && headroom_has(more + headroom_reserve() / 4);

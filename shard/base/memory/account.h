@@ -108,6 +108,9 @@ bool account_has_spare(uint64_t tenant);
 bool account_must_stop(uint64_t tenant, size_t more);
 /* True if neither that nor the process's limit refuses `more` bytes. It is as costly as headroom_has(). */
 bool account_takes_work(uint64_t tenant, size_t more);
+/* True if work has reached the last sixteenth of the process, and the workspace holds more than its limit or half of
+ * maxmemory-work. Its queries must then end: many can be under way, each growing by too little to ask. */
+bool account_crowds_out_others(uint64_t tenant);
 
 /* ---- Reservations. Queries, scripts, transactions and cursors state their size as they grow, because
  * the allocator does not charge the shared account, nor Lua's memory or uncommitted values. All
