@@ -181,10 +181,16 @@ bool exec__refuses_waiter(const struct request *rq, const struct waiter *waiter,
         if (waiter->job->lacks_memory) reply_error(reply, ERR_BUDGET);
         return waiter->job->lacks_memory;
     }
-    if (likely(!(rq->access & ACCESS_SCOPED)) || !account_must_stop(work_memory_for(key).tenant, 0))
-        return false;
-    reply_error(reply, ERR_OVERRUN);
-    return true;
+    if (likely(!(rq->access & ACCESS_SCOPED))) return false;
+    uint64_t tenant = work_memory_for(key).tenant;
+    const char *error = NULL;
+    /* A job's client gives up its turn in a full account, so the next job would take its memory at once. */
+    if (account_must_stop(tenant, 0))
+        error = ERR_OVERRUN;
+    else if (spec_works_in_slices(rq->spec) && account_crowds_out_others(tenant))
+        error = ERR_BUDGET;
+    if (error != NULL) reply_error(reply, error);
+    return error != NULL;
 }
 
 void shard_run_waiter(struct shard *s, const struct request *rq, struct block_run *run,

@@ -108,6 +108,9 @@ KINDS = {
                [("BITOP", "NOT", "to", "k"), ("LCS", "k", "k", "LEN"), ("GETEX", "k"), ("SET", "k", 1, "GET")]),
 }
 IN_SLICES = ["vectors", "short vectors", "documents", "many series", "graph", "graph of vectors"]  # Many of their requests are under way at once.
+# These grow by too little for the work budget to refuse: the first in many slices, the second once, before it becomes a job.
+SMALL_STEPS = {"graph": ("GRAPH.QUERY", "k", "CALL algo.pageRank(null, null) YIELD node RETURN count(node)"),
+               "short vectors": ("VSIM", "k", "ELE", 1, "COUNT", 10 ** 6)}
 MANY_KEYS = ["integer sets", "documents", "short documents", "many series", "keys"]  # These are small values, and none is named k.
 STEPS_MAX = {"integer sets": len(SMALL_SETS) // 50, "series": 100, "vectors": 100, "stream": 300, "digest": 30, "filter": 1}
 WATCHERS = [("TEMPORAL.RETAIN", "", 10 ** 9), ("FT.CREATE", "h", "SCHEMA", 1, "TAG"), ("FT.CREATE", "j", "ON", "JSON", "SCHEMA", "$..*", "AS", "n", "NUMERIC")]
@@ -251,10 +254,10 @@ def test_nor_when_a_crowd_sends_it_to_a_full_node(kind):
 
 @pytest.mark.timeout(600)
 @pytest.mark.full
-def test_a_crowd_of_graph_queries_ends_well_before_all_writes_stop():
-    """Each grows in steps that are too small for the work budget to refuse."""
-    with full_node("graph") as (node, tenant, neighbour):
-        send_at_once(tenant, neighbour, [("GRAPH.QUERY", "k", "CALL algo.pageRank(null, null) YIELD node RETURN count(node)")])
+@pytest.mark.parametrize("kind", SMALL_STEPS)
+def test_a_crowd_of_queries_ends_well_before_all_writes_stop(kind):
+    with full_node(kind) as (node, tenant, neighbour):
+        send_at_once(tenant, neighbour, [SMALL_STEPS[kind]])
         assert peak_bytes(node) < LIMIT * 31 // 32
 
 
