@@ -42,7 +42,8 @@ def test_a_restore_stops_long_before_its_value_is_built():
 def test_a_dump_takes_the_memory_of_its_payload():
     with start_process() as node:
         c = Workspace(node, "BYTES", "16mb").client()
-        c.call("EVAL", "local t = {} for i = 1, 5000 do t[i] = 100 + i % 20 end for i = 1, 300 do redis.call('RPUSH', KEYS[1], unpack(t)) end", 1, "list")
+        for _ in range(300):  # Under a sanitizer, one script with all the pushes can outlast busy-reply-threshold.
+            c.call("EVAL", "local t = {} for i = 1, 5000 do t[i] = 100 + i % 20 end redis.call('RPUSH', KEYS[1], unpack(t))", 1, "list")
         assert c.call("RESTORE", "copy", 0, c.call("DUMP", "list")) == b"OK"
         assert c.pipeline([("LLEN", "copy"), ("LRANGE", "copy", -2, -1), ("DEL", "list", "copy")]) == [1_500_000, [b"119", b"100"], 2]
         c.call("JSON.SET", "json", "$", "[]")
