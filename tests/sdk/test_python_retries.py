@@ -10,18 +10,25 @@ import threading
 import pytest
 import redis
 from moondb import AsyncMoonClient, MoonClient
+from moondb._cluster import _REPEATABLE
+from moondb._retries import _BLOCKING
 
 from moonlib.resp import HANG_SECONDS
+from moonlib.together import let_pass
+
+SHORT_SECONDS = 2
 
 
 class Cutter(socketserver.ThreadingTCPServer):
-    """Passes everything on, but closes the connection once in place of the reply to a request that holds the word `cut_at`."""
+    """Passes everything on, but closes the connection once in place of the reply to a request that holds the word `cut_at`.
+
+    The first reply with the word `delays` comes late."""
 
     daemon_threads = True
 
     def __init__(self, port):
         super().__init__(("127.0.0.1", 0), None)
-        self.node_port, self.cut_at, self.swallows, self.clients = port, None, None, []
+        self.node_port, self.cut_at, self.delays, self.clients = port, None, None, []
 
     def finish_request(self, request, _):
         self.clients.append(request)
@@ -33,9 +40,9 @@ class Cutter(socketserver.ThreadingTCPServer):
                     while b"all-has-run" not in replies:
                         replies += node.recv(1 << 16)
                     return
-                if self.swallows and self.swallows in data:
-                    self.swallows = None
-                    continue
+                if source is node and self.delays and self.delays in data:
+                    self.delays = None
+                    let_pass(1.5 * SHORT_SECONDS, "the client's socket times out")
                 (node if source is request else request).sendall(data)
 
 
@@ -112,12 +119,25 @@ def test_a_read_between_watch_and_multi_asks_for_another_try(connect, cutter, do
         done(pipeline.strlen("n"))
 
 
-def test_a_blocking_pop_outlasts_the_timeout_of_the_socket(connect, cutter, done):
-    """The relay swallows the first request, as if it waited."""
-    db = connect(socket_timeout=2)
-    done(db.rpush("jobs", 1))
-    cutter.swallows = b"BLPOP"
-    assert tuple(done(db.blpop("jobs", HANG_SECONDS))) == (b"jobs", b"1")
+POPS = {"command": lambda db: db.blpop("jobs", HANG_SECONDS), "pipeline": lambda db: db.pipeline(transaction=False).blpop("jobs", HANG_SECONDS).execute()}
+
+
+@pytest.mark.parametrize("way", POPS)
+def test_a_pop_whose_reply_comes_after_the_timeout_of_the_socket_loses_nothing(connect, cutter, done, way):
+    done(connect().rpush("jobs", "first", "second"))
+    db = connect(socket_timeout=SHORT_SECONDS)
+    cutter.delays = b"first"
+    assert "first" in str(done(POPS[way](db)))
+    cutter.delays = b"second"  # The usual timeout holds again, so this read is repeated on a new connection.
+    connections = len(cutter.clients)
+    assert done(db.lrange("jobs", 0, -1)) == [b"second"]
+    assert len(cutter.clients) > connections
+
+
+def test_every_blocking_command_is_awaited_or_safe_to_repeat(node):
+    with node.client() as c:
+        rows = [row for command in c.call("COMMAND") for row in (command, *command[9])]
+    assert {row[0].decode().lower() for row in rows if b"blocking" in row[2] and b"readonly" not in row[2]} - _REPEATABLE == _BLOCKING
 
 
 def test_a_read_is_repeated_when_the_node_is_back(connect, done, monkeypatch, cutter):

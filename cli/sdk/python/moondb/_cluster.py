@@ -132,7 +132,6 @@ class _Spec(NamedTuple):
 
     first_key: int = 0
     repeatable: bool = False
-    blocks: bool = False
     subcommands: dict[str, _Spec] | None = None
 
 
@@ -140,7 +139,7 @@ def _spec_of(row: Any) -> _Spec:
     if not row:
         return _Spec()
     subcommands = {_text(sub[0]).partition("|")[2].lower(): _spec_of(sub) for sub in row[9]}
-    return _Spec(row[3], b"readonly" in row[2] or _text(row[0]).lower() in _REPEATABLE, b"blocking" in row[2], subcommands)
+    return _Spec(row[3], b"readonly" in row[2] or _text(row[0]).lower() in _REPEATABLE, subcommands)
 
 
 class Router:

@@ -5,14 +5,19 @@ A `retry` that the program has chosen itself is left as it is.
 """
 
 import select
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
 import redis
 
-from ._cluster import LOST, Flow, Router, did_not_run, is_async, run_async, run_blocking
+from ._cluster import LOST, Flow, Router, _text, did_not_run, is_async, run_async, run_blocking
 
 _GUARDED = "_moon_guarded"  # This option tells attempt() that send() is there to catch _MayHaveRun.
+# These are known by name, so that a user who may not run COMMAND INFO can wait too.
+_BLOCKING = {
+    "blpop", "brpop", "brpoplpush", "blmove", "blmovem", "blmpop", "bzpopmin", "bzpopmax", "bzmpop", "bzmove", "xreadgroup",
+    "wait", "waitaof",
+}
 
 
 class _MayHaveRun(Exception):
@@ -54,15 +59,33 @@ def _is_closed(connection: Any) -> bool:
     return bool(poll.poll(0))
 
 
-def _may_repeat(router: Router, connection: Any, commands: Sequence[Sequence[Any]], error: Exception) -> Flow[bool]:
+def _set_timeout(connection: Any, seconds: float) -> None:
+    connection.socket_timeout = seconds
+    if sock := getattr(connection, "_sock", None):
+        sock.settimeout(seconds)
+
+
+def await_replies(router: Router, connection: Any, commands: Iterable[Sequence[Any]], talk: Callable[[], Any]) -> Flow[Any]:
+    """Gives a blocking command the time of all retries at once. Closing its connection to send it again could lose what it has popped."""
+    connection = getattr(connection, "_conn", connection)
+    seconds = connection.socket_timeout
+    blocks = any(_text(args[0]).lower() in _BLOCKING for args in commands)
+    if not (blocks and seconds and has_default_retries(router.pool)) or router.clustered:
+        return (yield talk())
+    _set_timeout(connection, seconds * (1 + connection.retry.get_retries()))
+    try:
+        return (yield talk())
+    finally:
+        _set_timeout(connection, seconds)
+
+
+def _may_repeat(router: Router, connection: Any, commands: Sequence[Sequence[Any]]) -> Flow[bool]:
     """It asks on the failed connection, because the pool may have no other, and waits for a restart as long as a command would."""
     drive: Callable[[Flow[Any]], Any] = run_async if is_async(router.pool) else run_blocking
-    has_timed_out = isinstance(error, redis.TimeoutError)  # A blocking command can outlast the socket's timeout.
 
     def are_all_safe() -> Flow[bool]:
         for args in commands:
-            spec = yield from router.spec_of(args, connection)
-            if not (spec.repeatable or (spec.blocks and has_timed_out)):
+            if not (yield from router.spec_of(args, connection)).repeatable:
                 return False
         return True
 
@@ -92,10 +115,10 @@ def attempt(router: Router, plain: Callable[..., Any], connection: Any, args: Se
         yield connection.disconnect()
         yield connection.connect()
     try:
-        return (yield plain(connection, args[0], *args, **options))
+        return (yield from await_replies(router, connection, [args], lambda: plain(connection, args[0], *args, **options)))
     except LOST as error:
         was_refused = did_not_run(error) or isinstance(error, redis.AuthenticationError)
-        if was_refused or (yield from _may_repeat(router, connection, [args], error)):
+        if was_refused or (yield from _may_repeat(router, connection, [args])):
             raise
         yield connection.disconnect()  # The question may have opened a new one, which watches nothing.
         raise _MayHaveRun(error) from error
@@ -148,6 +171,6 @@ def after_failed_pipeline(router: Router, pipeline: Any, connection: Any, error:
     if did_not_run(error) and (pipeline.transaction or pipeline.explicit_transaction):
         return  # Outside a transaction, the other commands may have run.
     commands = [args for args, _ in pipeline.command_stack]
-    if _would_be_repeated(router, pipeline) and not (yield from _may_repeat(router, connection, commands, error)):
+    if _would_be_repeated(router, pipeline) and not (yield from _may_repeat(router, connection, commands)):
         pipeline.watching = False
         raise error

@@ -9,7 +9,7 @@ import redis.asyncio
 from ._cluster import Flow, run_async, run_blocking
 from ._namespaces import Namespaces
 from ._operation import RAW, Async, Blocking, Queued, Steps
-from ._retries import after_failed_pipeline, attempt, before_pipeline, send_immediately
+from ._retries import after_failed_pipeline, attempt, await_replies, before_pipeline, send_immediately
 
 _SEVERAL = "this call takes several commands, each after the reply of the one before: make it on the client, or in client.txn"
 
@@ -59,6 +59,10 @@ class _Operations(Namespaces[Queued]):
             return reply
         return [item if place in self._waiting else _decoded(item, connection.encoder) for place, item in enumerate(reply)]
 
+    def _send_all(self, plain: Callable[..., Any], connection: Any, commands: Any, raise_on_error: bool) -> Flow[Any]:
+        words = (args for args, _ in commands)
+        return await_replies(self._client.router, connection, words, lambda: plain(connection, commands, raise_on_error))
+
     def _finish(self, plain: Callable[[bool], Any], raise_on_error: bool) -> Flow[list[Any]]:
         yield from before_pipeline(self._client.router, self)
         waiting, commands = self._waiting, [args for args, _ in cast(Any, self).command_stack]
@@ -91,6 +95,9 @@ class Pipeline(_Operations, redis.client.Pipeline):
     def _send_command_parse_response(self, conn: Any, command_name: Any, *args: Any, **options: Any) -> Any:
         return run_blocking(attempt(self._client.router, super()._send_command_parse_response, conn, args, options))
 
+    def _execute_pipeline(self, connection: Any, commands: Any, raise_on_error: bool) -> Any:
+        return run_blocking(self._send_all(super()._execute_pipeline, connection, commands, raise_on_error))
+
     def _disconnect_raise_on_watching(self, conn: Any, error: Exception, *more: Any) -> None:
         run_blocking(after_failed_pipeline(self._client.router, self, conn, error))
         super()._disconnect_raise_on_watching(conn, error, *more)
@@ -115,6 +122,9 @@ class AsyncPipeline(_Operations, redis.asyncio.client.Pipeline):  # type: ignore
 
     async def _send_command_parse_response(self, conn: Any, command_name: Any, *args: Any, **options: Any) -> Any:
         return await run_async(attempt(self._client.router, super()._send_command_parse_response, conn, args, options))
+
+    async def _execute_pipeline(self, connection: Any, commands: Any, raise_on_error: bool) -> Any:
+        return await run_async(self._send_all(super()._execute_pipeline, connection, commands, raise_on_error))
 
     async def _disconnect_raise_on_watching(self, conn: Any, error: Exception, *more: Any) -> None:
         await run_async(after_failed_pipeline(self._client.router, self, conn, error))
