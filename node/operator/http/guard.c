@@ -17,7 +17,7 @@
 
 /* These are leaky buckets: a request adds its share of a second, and time drains it. Each stores
  * the time at which it will be empty. */
-static double empty_at_ms[BUCKETS], logins_empty_at_ms[BUCKETS];
+static double empty_at_ms[BUCKETS], logins_empty_at_ms[2][BUCKETS];
 static pthread_mutex_t buckets_lock = PTHREAD_MUTEX_INITIALIZER;
 
 /* Turns "name:80" into "name", and "[::1]:80" into "::1". */
@@ -45,16 +45,20 @@ static bool charge(double *bucket, double ms, double burst_ms, bool forced)
 /* ---- Limiting failed logins. Behind a proxy all users share an address, so the limit is per
  * address and user name. Existing sessions are not affected. */
 
-static double *login_bucket_of(const struct exchange *x)
+/* A name has a bucket in each of two rows, and is refused only if both are full. With one row, the
+ * guesses at a name would lock out one other name in 4,096. */
+static double *login_bucket_of(const struct exchange *x, uint32_t row)
 {
-    return &logins_empty_at_ms[(address_of(x) ^ hash_bytes(bytes_of(x->who.user))) % BUCKETS];
+    uint64_t hash = address_of(x) ^ hash_bytes(bytes_of(x->who.user));
+    return &logins_empty_at_ms[row][(hash >> 32 * row) % BUCKETS];
 }
 
 bool http__may_try_login(struct exchange *x)
 {
     bool may_be_a_guess = x->who.kind == HTTP_PASSWORD || x->who.kind == HTTP_SECRET;
     if (x->policy.rate_limit == 0 || !may_be_a_guess || x->who.token[0] != 0) return true;
-    if (charge(login_bucket_of(x), 0, BURST_MS, false)) return true;
+    for (uint32_t row = 0; row < 2; row++)
+        if (charge(login_bucket_of(x, row), 0, BURST_MS, false)) return true;
     buf_addf(&x->headers, "Retry-After: 1\r\n");
     return http__refuse(x, 429,
                         "Too many failed logins as this user from this address. Wait a second.");
@@ -62,7 +66,8 @@ bool http__may_try_login(struct exchange *x)
 
 void http__count_failed_login(const struct exchange *x)
 {
-    if (x->policy.rate_limit > 0) (void)charge(login_bucket_of(x), FAILED_LOGIN_MS, BURST_MS, true);
+    for (uint32_t row = 0; row < 2 && x->policy.rate_limit > 0; row++)
+        (void)charge(login_bucket_of(x, row), FAILED_LOGIN_MS, BURST_MS, true);
 }
 
 /* Returns the next item of a setting whose items are separated by blanks or commas. It is empty
