@@ -58,6 +58,7 @@ def test_a_cluster_reports_the_documents_that_stay_and_is_ready(prepare, quota):
         assert KEPT in refusal(tenant.client(replica), "FT.DROPINDEX", "i", "DD")
         assert c.pipeline([("FT._LIST",), ("EXISTS", "k")]) == [[], 1]
         assert b"cluster_definitions:pending" not in cluster.nodes[0].call("CLUSTER", "INFO")
+        until(lambda: tenant.info()["bytes"] < int(quota.removesuffix("mb")) << 20)  # The quota is full until the index is freed.
         c.call("FT.CREATE", "i", "PREFIX", 1, "none:", "SCHEMA", "t", "TAG")
         assert c.call("FT.DROPINDEX", "i", "DD") == b"OK"
 
