@@ -17,11 +17,17 @@ def test_a_thread_that_gets_no_cpu_of_its_own_is_dropped():
         for thread in of_threads(node.pid, "comm"):
             os.sched_setaffinity(thread, {min(os.sched_getaffinity(0))})
 
+        def leave_the_cpu():
+            """Beside the clients, one thread would get so little of it that a second one looks like a gain."""
+            os.sched_setaffinity(0, {max(os.sched_getaffinity(0))})
+
         def load(client):
+            leave_the_cpu()
             while not done.is_set():
                 client.call("EVAL", "for i = 1, 500000 do end", 0)
 
         def watch():
+            leave_the_cpu()
             try:
                 for _ in range(200):
                     seen.append(active(c))
