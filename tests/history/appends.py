@@ -37,10 +37,6 @@ class Op:
     def __repr__(self):
         return f"<{self.id.decode()} {self.kind} at {self.node}, writes {self.writes}, reads {self.reads}, {self.start:.4f} to {self.end:.4f}: {self.outcome} {self.reply!r}>"
 
-    def precedent(self):
-        """Returns the request of its pipeline that it must follow. A node that has not answered in time can still run a write after its IOERR."""
-        return self.after.precedent() if self.after and str(self.after.reply).startswith("IOERR") else self.after
-
     def first_commands(self):
         pushes, looks = [("RPUSH", key, self.id) for key in self.writes], [("LINDEX", key, -1) for key in self.reads]
         source, target = random.sample(RING, 2)
@@ -133,8 +129,8 @@ class History:
         for (_, before), value in following.items():
             later[before].append(value)
         for op in ran.values():
-            if (precedent := op.precedent()) and precedent.id in ran:
-                later[precedent.id].append(op.id)
+            if op.after and op.after.id in ran:
+                later[op.after.id].append(op.id)
             for key, value in op.seen.items():
                 later[value].append(op.id)
                 later[op.id] += [following[key, value]] if (key, value) in following else []
