@@ -121,6 +121,8 @@ enum wait_reason {
     /* Waits for its workspace's flush in slices, as do requests that were sent back. */
     WAIT_FLUSH = 1 << 10,
     WAIT_MEMORY = 1 << 11, /* Waits for its turn in a full account (memory_wait.h). */
+    WAIT_LINK = 1
+        << 12, /* Waits for proof that the node which forwards its requests still wants them. */
 };
 /* A connection that waits for one of these reasons is in its worker's backpressure queue
  * (dispatch/backpressure.h). */

@@ -188,6 +188,7 @@ static void open_channel(struct mux_link *l, uint32_t channel, uint32_t credit)
     c->stream.backend[CREDIT] = credit > 0 ? credit : NO_LIMIT;
     c->stream.backend[WINDOW] = credit > 0 ? LEAST_INPUT_BYTES : 0;
     *link__end(l, channel) = c;
+    if (l->is_held) conn_wait(c, WAIT_LINK);
     l->streams++;
     all_streams++;
     mux_hooks.opened(c);
@@ -200,6 +201,11 @@ bool carried__take_signal(struct mux_link *l, uint32_t channel, enum frame_type 
     if (type == FRAME_OPEN ? c != NULL : type == FRAME_REFUSE || type > FRAME_CREDIT) return false;
     if (type == FRAME_OPEN) open_channel(l, channel, credit);
     if (c == NULL || (c->flags & CONN_CLOSING)) return true;
+    /* Its client may have been told long ago that the request was lost. */
+    if (type == FRAME_CLOSE && l->is_held) {
+        conn_close_now(c);
+        return true;
+    }
     if (type == FRAME_CREDIT || type == FRAME_CLOSE) {
         c->stream.backend[CREDIT] += credit;
         if (c->flags & CONN_SENDING) c->active_ms = reactor_now_ms(&l->worker->shard.reactor);

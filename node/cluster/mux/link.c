@@ -109,6 +109,7 @@ void link__connected(struct mux_link *l, const struct bus_bulk *bulk)
     l->is_lost = l->socket == NULL;
     if (l->is_lost) return;
     l->was_up = true;
+    lease__begin(l);
     l->socket->notify = on_socket;
     l->socket->owner = l;
     buf_add_bytes(&l->socket->out, buf_bytes(&l->out));
@@ -126,7 +127,7 @@ static struct mux_link *find_link(const struct worker *w, struct topo_id id, boo
 {
     const struct mux_worker *mw = module_state(w, mux);
     for (struct mux_link *l = mw->links; l != NULL; l = l->next)
-        if (l->kind == LINK_SHARED && !l->is_lost && l->is_detour == is_detour &&
+        if (l->kind == LINK_SHARED && !l->is_lost && !l->is_given_up && l->is_detour == is_detour &&
             topo_id_equal(l->node, id))
             return l;
     return NULL;
@@ -204,7 +205,7 @@ size_t link__unsent_bytes(const struct mux_link *l)
 
 /* ---- Channels. */
 
-static uint32_t channels_count(const struct mux_link *l)
+uint32_t link__channels_count(const struct mux_link *l)
 {
     return (uint32_t)(l->ends.len / sizeof(void *));
 }
@@ -221,7 +222,7 @@ static void add_channel(struct mux_link *l)
 
 uint32_t link__take_channel(struct mux_link *l, void *end)
 {
-    uint32_t channel = channels_count(l);
+    uint32_t channel = link__channels_count(l);
     if (l->free_channels.len > 0) {
         l->free_channels.len -= sizeof channel;
         memcpy(&channel, l->free_channels.data + l->free_channels.len, sizeof channel);
@@ -234,7 +235,7 @@ uint32_t link__take_channel(struct mux_link *l, void *end)
 
 bool link__is_unused(const struct mux_link *l)
 {
-    return l->free_channels.len / sizeof(uint32_t) == channels_count(l);
+    return l->free_channels.len / sizeof(uint32_t) == link__channels_count(l);
 }
 
 void mux_open(struct worker *w, struct mux_channel *ch, struct topo_id to, size_t window)
@@ -360,9 +361,14 @@ static void take_data(struct mux_link *l, struct bytes data)
 static bool take_head(struct mux_link *l, struct frame_head head)
 {
     enum frame_type type = head.type_and_length >> 28;
+    if (unlikely(type == FRAME_TICK)) {
+        lease__hear_tick(l, head.channel);
+        return true;
+    }
     bool opens = l->kind == LINK_ACCEPTED && (type == FRAME_OPEN || type == FRAME_TUNNEL);
-    if (opens && head.channel == channels_count(l) && head.channel < CHANNELS_MAX) add_channel(l);
-    if (head.channel >= channels_count(l)) return false;
+    if (opens && head.channel == link__channels_count(l) && head.channel < CHANNELS_MAX)
+        add_channel(l);
+    if (head.channel >= link__channels_count(l)) return false;
     void **end = link__end(l, head.channel);
     l->channel = head.channel;
     l->frame_left = type == FRAME_DATA ? head.type_and_length : 0;
@@ -387,11 +393,12 @@ static bool take_head(struct mux_link *l, struct frame_head head)
 }
 
 /* Hands received frames to their channels. A connection parses its input in place, so the input
- * stays in the link's buffer until the loop iteration ends. */
-static void read_frames(struct mux_link *l)
+ * stays in the link's buffer until the loop iteration ends. Returns true if more than ticks has come. */
+static bool read_frames(struct mux_link *l)
 {
     const struct buf *in = input_of(l);
     struct frame_head head;
+    bool has_answer = false;
     while (l->taken < in->len && !l->is_lost) {
         size_t len = in->len - l->taken;
         const uint8_t *at = in->data + l->taken;
@@ -399,15 +406,18 @@ static void read_frames(struct mux_link *l)
             if (len > l->frame_left) len = l->frame_left;
             l->taken += len;
             l->frame_left -= len;
+            has_answer = true;
             take_data(l, bytes_view(at, len));
         } else if (len >= sizeof head) {
             memcpy(&head, at, sizeof head);
             l->taken += sizeof head;
+            has_answer |= head.type_and_length >> 28 != FRAME_TICK;
             l->is_lost = !take_head(l, head);
         } else {
-            return;
+            break;
         }
     }
+    return has_answer;
 }
 
 /* ---- Batching requests into fewer writes. */
@@ -450,7 +460,7 @@ static void end_gathering(struct timer *t)
 
 static void end_channels(struct mux_link *l)
 {
-    for (uint32_t i = 0; i < channels_count(l); i++) {
+    for (uint32_t i = 0; i < link__channels_count(l); i++) {
         void *end = *link__end(l, i);
         *link__end(l, i) = NULL;
         if (tunnel__of(end) != NULL)
@@ -505,17 +515,25 @@ bool mux_is_due(const struct worker *w)
     return ((const struct mux_worker *)module_state(w, mux))->links_are_due;
 }
 
+static void keep_leases(struct mux_worker *mw)
+{
+    mw->leases_due_ms = UINT64_MAX;
+    for (struct mux_link *l = mw->links; l != NULL; l = l->next)
+        lease__keep(l);
+}
+
 void mux_poll(struct worker *w)
 {
-    const struct mux_worker *mw = module_state(w, mux);
+    struct mux_worker *mw = module_state(w, mux);
+    if (unlikely(reactor_mono_ms(&w->shard.reactor) >= mw->leases_due_ms)) keep_leases(mw);
     for (struct mux_link *l = mw->busy_links; l != NULL; l = l->next_busy) {
         l->has_news = false;
         carried__finish(l);
-        bool has_input = input_of(l)->len > l->taken;
-        if (has_input) l->awaited_ms = 0;
-        if (has_input && l->sent_ns != 0) note_answer(l);
-        read_frames(l);
+        bool has_answer = read_frames(l);
+        if (has_answer) l->awaited_ms = 0;
+        if (has_answer && l->sent_ns != 0) note_answer(l);
         l->is_lost |= l->socket != NULL && l->socket->broken != NULL;
+        lease__keep(l);
         if (!l->is_lost) continue;
         end_channels(l);
         l->is_over = true;
@@ -581,6 +599,7 @@ static void cron(struct worker *w, int64_t now_ms)
     (void)now_ms;
     watch__links(w);
     for (struct mux_link *l = mw->links; l != NULL; l = l->next) {
+        lease__send_tick(l);
         l->dial_s += !l->was_up;
         /* Dial again, because the bus does not report a failed dial. */
         if (!l->was_up && l->twin == NULL && !l->is_lost && !l->is_detour) dial__start(l);

@@ -19,6 +19,7 @@ enum frame_type {
     FRAME_UNBLOCK_ERROR,
     FRAME_CREDIT, /* The other end may send as many more bytes as its length says. */
     FRAME_TUNNEL, /* Opens a channel that carries a whole link (tunnel.c). */
+    FRAME_TICK, /* It has a time in place of a channel. The dialling node sends it back (lease.c). */
 };
 
 #define LEAST_INPUT_BYTES (16u << 10) /* A channel opens with this much credit for requests. */
@@ -54,7 +55,12 @@ struct mux_link {
     /* Since when an answer has been awaited without any input, or 0, when the node was probed, and
      * when this link was pinged. */
     uint64_t awaited_ms, probed_ms, pinged_ms;
-    uint32_t silent_ms; /* If the link was ended for its silence: how long that had lasted. */
+    uint32_t silent_ms;    /* If the link was ended for its silence: how long that had lasted. */
+    uint64_t lease_end_ms; /* Until then the link's requests may run (lease.c). */
+    uint32_t tick;         /* The last one that has come. */
+    bool owes_tick;
+    bool is_held;     /* The lease of this accepted link has ended, so its connections wait. */
+    bool is_given_up; /* This node renews the lease no more, and closes the link at its end. */
     bool was_up, is_lost;
     bool is_over;  /* The link is lost, and its channels have been notified. */
     bool is_busy;  /* The link is on mux_worker.busy_links. */
@@ -87,7 +93,8 @@ struct mux_worker {
     uint32_t quick_sent;
     /* Ends the time in which new requests are held back until the unanswered ones have replied. */
     struct timer gather;
-    struct timer watch; /* Checks the links while an answer is due (watch.c). */
+    struct timer watch;     /* Checks the links while an answer is due (watch.c). */
+    uint64_t leases_due_ms; /* No lease of an accepted link ends before this time. */
     uint32_t dials;
 };
 
@@ -96,6 +103,7 @@ struct mux_link *link__new(struct worker *w, struct topo_id id, enum link_kind k
 /* Returns the link to the node that has its own socket, and dials it if there is none. */
 struct mux_link *link__direct(struct worker *w, struct topo_id id);
 uint32_t link__take_channel(struct mux_link *l, void *end);
+uint32_t link__channels_count(const struct mux_link *l);
 bool link__is_unused(const struct mux_link *l);
 void link__write(struct mux_link *l, uint32_t channel, struct bytes data);
 void link__signal(struct mux_link *l, uint32_t channel, enum frame_type type, size_t credit);
@@ -110,9 +118,18 @@ struct mux_link *link__accept(struct worker *w, struct topo_id from);
 /* ---- Ending the links to nodes that are gone or cut off (watch.c). */
 /* Notes that an answer is due on the link. */
 void watch__await(struct mux_link *l);
-/* Ends the link, and notes how long its requests have waited for a silent node. */
+/* Ends the link as soon as its lease allows, and notes how long its requests have waited for a silent node. */
 void watch__give_up(struct mux_link *l);
 void watch__links(struct worker *w);
+
+/* ---- Keeping a request from running after its link was given up (lease.c). */
+void lease__begin(struct mux_link *l); /* The link has come up, which counts as a first tick. */
+void lease__send_tick(struct mux_link *l);
+void lease__hear_tick(struct mux_link *l, uint32_t tick);
+/* Returns a tick that has come, or makes the connections of an accepted link wait or go on. */
+void lease__keep(struct mux_link *l);
+/* Returns true if the other node may still begin a write that this one has sent on the link. */
+bool lease__binds(const struct mux_link *l);
 
 /* ---- Links that run through a third node (tunnel.c). A tunnel in link.ends has its lowest bit set. */
 static inline struct tunnel *tunnel__of(void *end)

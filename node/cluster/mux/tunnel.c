@@ -102,6 +102,7 @@ static bool follow_route(struct tunnel *t)
         carry(t, link__accept(w, route.origin));
         memcpy(t->link->address, t->carrier->address, sizeof t->link->address);
         t->link->was_up = true;
+        lease__begin(t->link);
         pass(t, BYTES_LIT("+"));
         return true;
     }
@@ -129,6 +130,7 @@ void tunnel__flush(struct tunnel *t)
     struct mux_link *l = t->link;
     if (t->in.len > 0) {
         size_t greeting = !l->was_up;
+        if (!l->was_up) lease__begin(l);
         buf_add(&l->in, t->in.data + greeting, t->in.len - greeting);
         buf_free(&t->in);
         l->was_up = l->has_news = true;

@@ -39,6 +39,11 @@ void watch__give_up(struct mux_link *l)
 {
     uint64_t cut_ms = cluster_cut(l->node).ms;
     if (l->is_lost) return;
+    if (lease__binds(l)) {
+        l->is_given_up = l->is_retired = true;
+        watch_soon(l->worker);
+        return;
+    }
     if (l->awaited_ms != 0 && cut_ms > 0) {
         uint64_t waited_ms = reactor_mono_ms(&l->worker->shard.reactor) - l->awaited_ms;
         uint64_t most_ms = (cut_ms < GONE_MS ? cut_ms : GONE_MS) + SILENCE_BEFORE_CUT_MS;
@@ -88,9 +93,9 @@ static void review_way(struct mux_link *l, struct cluster_cut cut, uint64_t now_
 static void watch(struct mux_link *l, uint64_t now_ms)
 {
     struct cluster_cut cut = cluster_cut(l->node);
-    review_way(l, cut, now_ms);
+    if (!l->is_given_up) review_way(l, cut, now_ms);
     uint64_t waited_ms = l->awaited_ms != 0 ? now_ms - l->awaited_ms : 0;
-    if (is_hopeless(l, cut, waited_ms)) {
+    if (l->is_given_up || is_hopeless(l, cut, waited_ms)) {
         watch__give_up(l);
         return;
     }

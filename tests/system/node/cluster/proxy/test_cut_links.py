@@ -87,6 +87,38 @@ def test_a_request_that_is_stuck_on_a_slow_link_without_a_detour_ends():
         with cluster.net.slow(front.server.host, far.server.host, 0.15, loses=lambda packet: b"stuck" in packet), front.client() as c:
             soon(lambda: link_state(front, far) == "slow")
             assert c.call_raw("SET", C, "stuck").startswith(b"-IOERR")
+        soon(lambda: front.error("GET", C) == "")  # The answer follows the stuck packet.
+        assert far.call("GET", C) == b"1"
+
+
+@pytest.mark.parametrize("place", ["socket", "connection"])
+def test_a_write_that_was_reported_lost_does_not_run_when_its_node_goes_on(place):
+    """The cut keeps the end of the link from the frozen node."""
+    with apart_cluster(2, args=PATIENT) as cluster, cluster.nodes[0].client() as c:
+        front, far = cluster.primaries
+        c.call("SET", C, "before")
+        if place == "connection":
+            far.call("CLIENT", "PAUSE", 3000, "WRITE")
+        else:
+            far.signal(signal.SIGSTOP)
+        c.send(encode(["SET", C, "lost"]))
+        let_pass(0.2, "the write arrives")
+        far.signal(signal.SIGSTOP)
+        cluster.cut(front, far)
+        assert c.read_raw().startswith(b"-IOERR")
+        far.signal(signal.SIGCONT)
+        let_pass(1, "the old link is read")
+        cluster.net.heal()
+        soon(lambda: far.error("GET", C) == "")
+        assert far.call("GET", C) == b"before"
+
+
+def test_a_write_outlasts_the_lease_of_its_link_on_a_busy_node():
+    with start_cluster(3, shards=1, args=PATIENT) as cluster, cluster.nodes[0].client() as c, cluster.primaries[1].client() as sleeper:
+        c.call("SET", B, 1)
+        sleeper.send(encode(["DEBUG", "SLEEP", 3]))
+        let_pass(0.2, "the sleep begins")
+        assert c.call("INCR", B) == 2 and sleeper.read_raw() == b"+OK\r\n"
 
 
 def test_scripts_without_keys_follow_a_handover():
