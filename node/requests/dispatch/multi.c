@@ -137,7 +137,8 @@ static uint64_t shards_of(struct worker *w, const struct request *rq)
     enum cmd_spread spread = rq->spec->spread;
     if (spread == SPREAD_CONN) return 0;
     if (spread == SPREAD_FIRST) return shard_bit(0);
-    if (spread == SPREAD_CURSOR) return spread__scan_shards(rq, false);
+    /* At the one address, the cursor may be of an older slot map, and the scan then starts over. */
+    if (spread == SPREAD_CURSOR) return shards_all();
     uint64_t shards = spread_is_everywhere(rq->spec) ? shards_all() : dispatch__shards_of(w, rq);
     /* A script without declared keys may use any shard. */
     if (shards == 0) return spread == SPREAD_SCRIPT ? shards_all() : shard_bit(w->index);

@@ -151,7 +151,7 @@ static int64_t take_keys(struct bytes wire, uint64_t *cursor_out, struct buf *ke
 
 static void run_scan(struct cross *s, const struct request *rq, struct reply *reply)
 {
-    assert_slow(rq->argc >= 2 && (s->held >> first_shard(rq) & 1));
+    assert(rq->argc >= 2 && (s->held >> first_shard(rq) & 1));
     struct arena_mark mark = arena_mark(&s->home->scratch);
     struct bytes *argv = arena_alloc(&s->home->scratch, (rq->argc + 2) * sizeof *argv);
     struct bytes *place = &argv[spec_cursor_at(rq->spec)];
