@@ -303,6 +303,7 @@ struct attempt {
     uint8_t item_flags;  /* The enum item_flag bits of the items that are queued now. */
     struct work_memory memory; /* The copies of the request and the replies count as work. */
     size_t request_bytes, result_bytes, item_bytes;
+    size_t fetched_bytes; /* The largest `result_bytes` of its earlier tries. */
     struct buf wanted;    /* The names, as chunks, that the next attempt claims before it begins. */
     struct buf batons;    /* The ids of the nodes that have woken it, while it has their batons. */
     uint64_t began_ticks; /* When the request began, or its script did in place. */
@@ -412,6 +413,8 @@ struct member *steps__member(struct attempt *a, uint16_t slot);
 void steps__queue(struct attempt *a, uint16_t slot, const struct item *item, struct buf *first,
                   struct buf *second);
 bool steps__have_written(const struct attempt *a);
+/* Returns the time that the request gets in addition for moving so many bytes. */
+uint32_t steps__grace_ms(size_t bytes);
 /* Returns true if the next steps__flush() will keep idle parts from lapsing. */
 bool steps__touch(struct attempt *a);
 bool steps__flush(struct attempt *a); /* Returns false if the attempt has failed. */

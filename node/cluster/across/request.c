@@ -176,7 +176,8 @@ static void try_until_done(struct attempt *a, struct buf *ends)
     bool is_committed = try_once(a, a, ends);
     batch__hand_over(a);
     for (uint32_t tries = 0; !is_committed; tries++) {
-        uint32_t patience_ms = a->meets_cut ? CUT_PATIENCE_MS : ACROSS_PATIENCE_MS;
+        uint32_t patience_ms =
+            a->meets_cut ? CUT_PATIENCE_MS : ACROSS_PATIENCE_MS + steps__grace_ms(a->fetched_bytes);
         if (a->failure == FAILED_FINAL || attempt__now_ms(a) >= began_ms + patience_ms) {
             give_up(a);
             return;

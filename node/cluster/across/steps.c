@@ -13,7 +13,8 @@
     "TRYAGAIN The command did not run: its slots are moving, or their node is paused or changes "  \
     "its role"
 
-#define GRACE_MS_PER_MIB 500u /* A part hears nothing while another takes in and logs its values. */
+/* A part hears nothing while another takes in and logs its values, or sends its results. */
+#define GRACE_MS_PER_MIB 500u
 #define WANTED_BYTES_MAX (1u << 20)
 #define GAP_WAIT_MS 500u
 #define COLD_TRIES_MAX                                                                             \
@@ -40,8 +41,14 @@ void steps__begin(struct attempt *a)
     a->time_ms = 0;
 }
 
+uint32_t steps__grace_ms(size_t bytes)
+{
+    return (uint32_t)(bytes >> 20) * GRACE_MS_PER_MIB;
+}
+
 void steps__end(struct attempt *a)
 {
+    if (a->result_bytes > a->fetched_bytes) a->fetched_bytes = a->result_bytes;
     for (struct member *m; (m = a->members) != NULL; mem_free(MEM_CONN, m, sizeof *m)) {
         a->members = m->next;
         buf_free(&m->items);
@@ -304,7 +311,7 @@ static void send_items(struct attempt *a, bool may_wait)
             assert_slow(!may_wait || outranks_all_parts(m));
             struct head head = {a->id, m->slot, COMMIT_NOTHING,
                                 (uint8_t)(flags | (m->has_part ? 0 : HEAD_FIRST)),
-                                (uint32_t)(a->item_bytes >> 20) * GRACE_MS_PER_MIB};
+                                steps__grace_ms(a->item_bytes + a->fetched_bytes)};
             if (a->is_in_txn) address_share(a, m, &head);
             steps__add_message(j, m->node, head, buf_bytes(&m->items))->taker = &m->reply;
         }

@@ -4,6 +4,7 @@ import time
 
 import pytest
 
+from moonlib import simulator
 from moonlib.across import PROXY, apart
 from moonlib.apart import apart_cluster
 from moonlib.certs import Certificates
@@ -119,6 +120,17 @@ def test_a_write_outlasts_the_lease_of_its_link_on_a_busy_node():
         sleeper.send(encode(["DEBUG", "SLEEP", 3]))
         let_pass(0.2, "the sleep begins")
         assert c.call("INCR", B) == 2 and sleeper.read_raw() == b"+OK\r\n"
+
+
+def test_a_read_across_nodes_may_take_longer_than_a_part_waits_for_its_coordinator():
+    """A channel carries a megabyte in each round trip, so in the simulator the long value takes over six seconds."""
+    with apart_cluster(3, args=PATIENT) as cluster:
+        front, far, third = cluster.primaries
+        value = b"x" * (60 << 20)
+        far.call("SET", B, value)
+        third.call("SET", C, "short")
+        simulator.set_weather(delay_us=100_000)
+        assert front.call("MGET", B, C) == [value, b"short"]
 
 
 def test_scripts_without_keys_follow_a_handover():
