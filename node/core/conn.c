@@ -19,6 +19,7 @@
 #include "shard/base/log.h"
 #include "shard/base/memory/account.h"
 #include "shard/base/memory/headroom.h"
+#include "shard/base/minmax.h"
 #include "shard/offload/stats.h"
 #include "shard/rt/io_pace.h"
 #include "shard/rt/sock.h"
@@ -443,6 +444,18 @@ static bool continues_chunk(const struct conn *c, const uint8_t *data, size_t le
            c->unread.tenant == 0 && !account_all_are_full;
 }
 
+/* Doubling could leave half of a large request's buffer empty, and that room would count as taken when the
+ * request runs. Growing by at least a quarter keeps one of many arguments cheap. */
+static bool try_room_for_input(struct conn *c, size_t more)
+{
+    size_t wanted = c->in_done + c->parser.bytes_wanted;
+    size_t most = wanted > c->in.len ? max_u64(wanted + more, c->in.cap + c->in.cap / 4) : SIZE_MAX;
+    uint64_t before = account_enter(c->unread.tenant);
+    bool has_room = buf_try_room_up_to(&c->in, more, most);
+    (void)account_enter(before);
+    return has_room;
+}
+
 static void on_data(struct io_stream *s, const uint8_t *data, size_t len)
 {
     struct conn *c = container_of(s, struct conn, stream);
@@ -471,7 +484,7 @@ static void on_data(struct io_stream *s, const uint8_t *data, size_t len)
             return;
         }
         admit_input(c, len);
-        if (unlikely(c->in.len >= FREE_REQUEST_BYTES) && !conn__try_room(c, &c->in, len)) {
+        if (unlikely(c->in.len >= FREE_REQUEST_BYTES) && !try_room_for_input(c, len)) {
             log_warning("net", "closing client id=%llu{client_id}: no memory for its input",
                         (unsigned long long)c->id);
             conn_close_now(c);
