@@ -9,6 +9,7 @@
 #include "node/data/cdc/cdc.h"
 #include "node/data/cdc/client.h"
 #include "node/data/cdc/member.h"
+#include "node/data/replication/group/flow.h"
 #include "shard/cmd/stream_args.h"
 #include "shard/exec/engine_key.h"
 #include "shard/exec/log_stream.h"
@@ -304,6 +305,11 @@ static void run_part(struct call *c)
     }
     if (is_hold) {
         hold_commits(c, (uint64_t)number);
+        return;
+    }
+    /* The cursor's place in the new group would be looked for in the WAL of the old one. */
+    if (!flow_is_in_group_of_map(call_conn(c)->worker)) {
+        reply_error(c->reply, "TRYAGAIN a member is changing its group");
         return;
     }
     rq.route = CDC_OF_MEMBER;

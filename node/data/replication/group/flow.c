@@ -266,6 +266,12 @@ uint64_t flow_office(void)
     return office;
 }
 
+bool flow_is_in_group_of_map(const struct worker *w)
+{
+    uint16_t group = w->map != NULL ? w->map->nodes[w->map_me].group : SLOTMAP_NONE;
+    return group != SLOTMAP_NONE && topo_id_equal(w->map->groups[group].id, flows.orders.group);
+}
+
 bool flow_was_recovered(void)
 {
     return flows.orders.source.recovered;

@@ -78,6 +78,9 @@ uint64_t flow_arrivals(void);
 /* Returns a number that identifies this node's current tenure as primary, or 0 if it is not the
  * primary. Any thread may call it. */
 uint64_t flow_office(void);
+/* Returns false while the worker's slot map has this node in another group than its data and its office
+ * belong to. */
+bool flow_is_in_group_of_map(const struct worker *w);
 /* Returns true if this node holds the primary's lease. Without it, another member may have taken
  * over. Any thread may call it. */
 bool flow_has_lease(void);

@@ -14,6 +14,7 @@ from pathlib import Path
 
 import pytest
 
+from moonlib import simulator
 from moonlib.apart import apart_cluster
 from moonlib.cluster import Cluster, Node, soon, start_cluster
 from moonlib.copies import LIBRARY, OPTIONS, Anywhere, Running, Writer, ctl, done, everything, make_engines, move_slots
@@ -23,7 +24,7 @@ from moonlib.psync import info
 from moonlib.resp import ReplyError, encode, parse, to_python
 from moonlib.server import ROOT, start_moon
 from moonlib.slots import crc16
-from moonlib.together import let_pass
+from moonlib.together import let_pass, together
 
 
 class Consumer(threading.Thread):
@@ -235,6 +236,31 @@ def test_a_full_sync_keeps_the_snapshot_that_a_member_holds():
             with concurrent.futures.ThreadPoolExecutor() as pool:
                 list(pool.map(list_slots_until_synced, [holder] * shards))
             in_sync([holder, other])
+        consumer.is_equal_to(cluster)
+
+
+def test_a_primary_that_joins_another_group_does_not_answer_for_it():
+    """Its slot map names the new group a moment before it gives up the old one, and other nodes still ask it about the old one."""
+    with start_cluster(3, 0, shards=2, **OPTIONS) as cluster, Consumer(cluster.nodes) as consumer:
+        first, is_over = cluster.nodes[0], threading.Event()
+        first.call("CDC.SLOT", "CREATE", "copy", "0", "CLUSTER")
+        consumer.is_equal_to(cluster)
+
+        def consume():
+            with Anywhere(cluster.nodes) as client:
+                while not is_over.is_set():
+                    client.call("INCR", random.randrange(20))
+                    consumer.step()
+
+        def reshape():
+            try:
+                for primaries, replicas in [(1, 2), (3, 0)] * 2:
+                    done("cluster", "set", "--primaries", primaries, "--replicas", replicas, "--yes", "--wait", "100s", "-p", first.port)
+            finally:
+                is_over.set()
+
+        simulator.set_weather(stall_ppm=50_000, stall_us=50_000, delay_us=5000)
+        together(consume, reshape)
         consumer.is_equal_to(cluster)
 
 
