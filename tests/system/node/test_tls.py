@@ -1,5 +1,6 @@
 """Tests TLS for clients: which are accepted, as which user, and what happens to those that speak another protocol."""
 import contextlib
+import itertools
 import os
 import re
 import shutil
@@ -351,19 +352,23 @@ def test_who_does_not_finish_is_closed(certs, node, pair):
         until(lambda: b"connected_clients:1\r" in root.call("INFO", "clients"))
 
 
-def test_a_stop_answers_all(certs, pair):
-    with secure_moon(certs, pair) as node:
+def test_a_stop_answers_all_that_has_run(certs, pair, tmp_path):
+    """On a slow machine, the stop comes before the end of a pipeline."""
+    options, answered = {"appendonly": "yes", "folder": str(tmp_path)}, []
+    with secure_moon(certs, pair, **options) as node:
         clients = [client(node, certs.context(pair)) for _ in range(2 * SHARDS)]
+        for key, c in enumerate(clients):
+            c.send(encode(["INCR", key]) * 100)
         for c in clients:
-            c.send(encode(["SET", "k", "v"]) * 100)
-        for c in clients:
-            assert c.read_raw() == b"+OK\r\n"
+            assert c.read_raw() == b":1\r\n"
         node.signal(15)
         for c in clients:
-            for _ in range(99):
-                assert c.read_raw() == b"+OK\r\n"
-            with pytest.raises(Disconnected, match="closed by the server"):
-                c.read_raw()
+            with pytest.raises(Disconnected, match="closed by the server; unread b''"):
+                for count in itertools.count(1):
+                    assert c.read_raw() == b":%d\r\n" % (count + 1)
+            answered.append(b"%d" % count)
+    with start_moon(**options) as node:
+        assert node.client().call("MGET", *range(len(clients))) == answered
 
 
 def test_clients_that_leave_in_mid_pipeline_end_no_node(node, certs, pair):
