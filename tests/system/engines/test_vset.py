@@ -294,8 +294,12 @@ def links_of(c, key, elements):
 @pytest.mark.parametrize("way", ["dump", "checkpoint", "sync"])
 def test_links_come_back(tmp_path, way):
     """Most elements were added twice, so a rebuilt graph would have different links. A link to a removed element is replaced."""
+    def share_of_same(copy, count):
+        return sum(a >= b for a, b in zip(links_of(copy, HERE, sample[:count]), was[:count], strict=True)) / count
+
     def same_links(copy):
-        return sum(a >= b for a, b in zip(links_of(copy, HERE, sample), was, strict=True)) > 0.9 * len(sample)
+        """Until the graph is back, each VLINKS scans the set and holds up the load. So a few come first."""
+        return share_of_same(copy, 20) > 0.6 and share_of_same(copy, len(sample)) > 0.9
     sample, appendonly = range(2, 2400), "yes" if way == "checkpoint" else "no"
     with start_moon(shards=2, folder=str(tmp_path), appendonly=appendonly) as node, node.client() as c:
         for numbers in range(2400), random.Random(1).sample(range(2400), 1800):
