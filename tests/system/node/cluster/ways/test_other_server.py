@@ -440,8 +440,8 @@ def test_a_long_reply_that_was_lost_halfway_is_completed_from_its_receipt():
         set_mode(groups[0], "sync")
         key, job = new_key(), random.randbytes(40_000_000)
         front.call("RPUSH", key, job)
-        primary = in_sync(groups[0])[0]
+        in_sync(groups[0])
         client.send(encode(["LPOP", key]))
         until(lambda: select.select([client.socket], [], [], 0)[0])
-        primary.kill()
+        in_sync(groups[0])[0].kill()  # On a busy machine, the large receipt takes the replica out of sync for a moment.
         assert value_of(client.read_raw()) == job and client.call("EXISTS", key) == 0
