@@ -43,6 +43,7 @@
 #include "shard/base/mem_priv.h"
 #include "shard/base/memory/huge.h"
 #include "shard/base/memory/veto.h"
+#include "shard/base/minmax.h"
 
 #define STEP_BYTES 8u
 #define CLASS_COUNT (SLAB_BYTES_MAX / STEP_BYTES + 1) /* Class 0 is not used. */
@@ -247,7 +248,7 @@ struct class_plan {
     /* The number of runs at each fill level. Once counting is over, it is the number of runs still
      * to be picked for emptying. */
     uint32_t runs[FILL_LEVELS];
-    uint64_t free_blocks;
+    int64_t free_blocks; /* Without those that the blocks of leaving runs will take. */
 };
 
 struct slab {
@@ -556,7 +557,10 @@ static uint32_t fill_level(const struct chunk *c, uint32_t index)
 static void count_run(struct slab *s, struct chunk *c, uint32_t index)
 {
     struct class_plan *plan = &s->plan[c->runs[index].class];
-    if (c->runs[index].leaving) return;
+    if (c->runs[index].leaving) {
+        plan->free_blocks -= c->runs[index].used;
+        return;
+    }
     plan->runs[fill_level(c, index)]++;
     plan->free_blocks += blocks_of(c, index) - c->runs[index].used;
 }
@@ -567,7 +571,8 @@ static void choose_levels(struct slab *s)
 {
     for (uint32_t class = 1; class < CLASS_COUNT; class++) {
         struct class_plan *plan = &s->plan[class];
-        uint64_t spare = plan->free_blocks / (RUN_BYTES / (class * STEP_BYTES));
+        uint64_t spare =
+            (uint64_t)max_i64(plan->free_blocks, 0) / (RUN_BYTES / (class * STEP_BYTES));
         for (uint32_t level = 0; level < FILL_LEVELS; level++) {
             if (level == (mem__is_thrifty ? FILL_LEVELS - 2 : FILL_LEVELS - 1)) spare = 0;
             if (plan->runs[level] > spare) plan->runs[level] = (uint32_t)spare;

@@ -288,6 +288,45 @@ static void test_try_fails_on_demand(void **state)
     }
 }
 
+static size_t runs_in_use(const struct slab *s)
+{
+    size_t sum = 0;
+    for (const struct chunk *c = s->chunks; c != NULL; c = c->next)
+        sum += (size_t)__builtin_popcount(~c->idle);
+    return sum;
+}
+
+/* Compaction plans again when it is far behind. Its blocks move in hash order, so the runs that they
+ * leave become free only at the end. */
+static void test_repeated_plans_take_no_new_runs(void **state)
+{
+    (void)state;
+    enum { COUNT = 40000, BYTES = 416, STRIDE = 1237 };
+    static void *blocks[COUNT];
+    struct slab *s = slab_new(), *before = slab_use(s);
+    for (uint32_t i = 0; i < COUNT; i++)
+        blocks[i] = slab_alloc(BYTES);
+    for (uint32_t i = 0; i < COUNT; i += 4) {
+        slab_free(blocks[i], BYTES);
+        blocks[i] = NULL;
+    }
+    size_t runs = runs_in_use(s);
+    for (uint32_t plan = 0; plan < 8; plan++)
+        while (slab_plan_step()) {
+        }
+    for (uint32_t i = 0; i < COUNT; i++) {
+        void **block = &blocks[i * STRIDE % COUNT];
+        if (*block != NULL) *block = slab_move(*block, BYTES);
+        assert_in_range(runs_in_use(s), 0, runs + 1);
+    }
+    while (slab_finish_step()) {
+    }
+    assert_in_range(runs_in_use(s), 0, runs * 3 / 4 + 2);
+    check_set(s);
+    (void)slab_use(before);
+    slab_delete(s);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -301,6 +340,7 @@ int main(void)
         cmocka_unit_test(test_use_swaps_sets),
         cmocka_unit_test(test_large_sizes_and_null_fall_through),
         cmocka_unit_test(test_try_fails_on_demand),
+        cmocka_unit_test(test_repeated_plans_take_no_new_runs),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
