@@ -8,7 +8,6 @@
 #include "node/data/replication/psync/translate.h"
 #include "node/operator/config/config.h"
 #include "shard/base/log.h"
-#include "shard/base/memory/headroom.h"
 #include "shard/db/reserved.h"
 #include "shard/exec/tap.h"
 #include "shard/rdb/form.h"
@@ -20,8 +19,6 @@
 #define SELECT_0 BYTES_LIT("*2\r\n$6\r\nSELECT\r\n$1\r\n0\r\n")
 #define GETACK BYTES_LIT("*3\r\n$8\r\nREPLCONF\r\n$6\r\nGETACK\r\n$1\r\n*\r\n")
 #define KEEP_BYTES (1u << 20)
-#define UNASKED_BYTES (4u << 20)
-#define ARGUMENT_BYTES 16u /* Its length and line ends. */
 
 static struct shard_tap taps[SHARDS_MAX];
 
@@ -100,13 +97,11 @@ COLD static void give_up_replicas(void)
  * copy in the backlog, they are dropped with the replicas, and this returns false. */
 static bool make_room(size_t bytes)
 {
-    size_t need = mine.out.len + bytes + KEEP_BYTES;
-    if (likely(need < UNASKED_BYTES || need <= mine.out.cap)) return true;
-    if (headroom_has(3 * need) && buf_try_room(&mine.out, bytes + KEEP_BYTES)) return true;
+    if (likely(translate_try_room(&mine.out, bytes))) return true;
     log_warning("replication",
                 "there is no memory to send %zu{bytes} bytes of writes at once, so all replicas "
                 "need a full sync",
-                need);
+                mine.out.len + bytes);
     give_up_replicas();
     buf_free(&mine.out);
     mine.db = 0;
@@ -132,10 +127,7 @@ static void on_record(struct shard_tap *t, const struct journal_head *head, bool
     if (unlikely(head->engine == ENGINE_ID(rules)) ||
         (argc > 0 && key_is_reserved(head->db, args[0])))
         return;
-    size_t bytes = 0;
-    for (uint32_t i = 0; i < argc; i++)
-        bytes += args[i].len + ARGUMENT_BYTES;
-    if (!make_room(bytes)) return;
+    if (!make_room(translate_words_bytes(args, argc))) return;
     struct effect e = {&node.workers[t - taps]->shard, head, args, argc, mine.in_engine};
     if (!translate_effect(collect(head->db), &e)) give_up_replicas();
 }

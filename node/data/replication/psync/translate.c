@@ -25,8 +25,26 @@
  * a part for each byte of the effect. */
 #define COMMANDS_BYTES (1u << 20)
 #define COMMANDS_PER_BYTE 32u
+#define SLACK_BYTES (1u << 20)
+#define UNASKED_BYTES (4u << 20)
+#define ARGUMENT_BYTES 16u /* Its length and line ends. */
 
 /* ---- writing commands */
+
+size_t translate_words_bytes(const struct bytes *words, uint32_t count)
+{
+    size_t bytes = 0;
+    for (uint32_t i = 0; i < count; i++)
+        bytes += words[i].len + ARGUMENT_BYTES;
+    return bytes;
+}
+
+bool translate_try_room(struct buf *out, size_t bytes)
+{
+    size_t need = out->len + bytes + SLACK_BYTES;
+    return likely(need < UNASKED_BYTES || need <= out->cap) ||
+           (headroom_has(3 * need) && buf_try_room(out, bytes + SLACK_BYTES));
+}
 
 static void add_command(struct buf *out, const struct bytes *words, uint32_t count,
                         const struct bytes *rest, uint32_t rest_count)
@@ -145,19 +163,24 @@ bool translate_value(struct buf *out, struct bytes key, const struct record *r)
 struct for_redis {
     struct engine_commands commands;
     struct buf *out;
-    size_t end; /* No more commands are added once `out` is this long. */
+    size_t end;          /* No more commands are added once `out` is this long. */
+    size_t record_bytes; /* The record for Moon follows the commands. */
 };
 
 static void add_for_redis(struct engine_commands *to, const struct bytes *words, uint32_t count)
 {
-    const struct for_redis *r = container_of(to, struct for_redis, commands);
+    struct for_redis *r = container_of(to, struct for_redis, commands);
     assert(count <= ENGINE_COMMAND_WORDS_MAX);
-    if (r->out->len < r->end) COMMAND_WITH(r->out, words, count, NOT_MOON);
+    if (r->out->len >= r->end) return;
+    if (translate_try_room(r->out, translate_words_bytes(words, count) + r->record_bytes))
+        COMMAND_WITH(r->out, words, count, NOT_MOON);
+    else
+        r->end = 0;
 }
 
 /* Sends an engine's effect. Moon applies the record itself; Redis gets the equivalent module
  * commands, if the type has any. Each command repeats the key, so if they take far more than the
- * effect and the value, Redis gets the whole value instead. */
+ * effect and the value, or more memory than there is, Redis gets the whole value instead. */
 static bool add_engine_effect(struct buf *out, const struct effect *e)
 {
     const struct engine_type *type = engine_type_by_id(e->args[1].data[0]);
@@ -167,7 +190,8 @@ static bool add_engine_effect(struct buf *out, const struct effect *e)
     size_t start = out->len, most = COMMANDS_BYTES + COMMANDS_PER_BYTE * e->args[2].len;
     struct for_redis to = {{.add = add_for_redis, .key = e->args[0]},
                            out,
-                           start + most + (r != NULL ? value_bytes(r) : 0)};
+                           start + most + (r != NULL ? value_bytes(r) : 0),
+                           translate_words_bytes(e->args, e->argc)};
     if (!type->as_commands(e->args[2], &to.commands) || out->len >= to.end) {
         out->len = start;
         bool has_form = r != NULL && rdb_form_of(r) != NULL;

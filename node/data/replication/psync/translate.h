@@ -27,6 +27,11 @@ struct effect { /* An effect that has just run: the key is still as the effect l
     /* The effect is part of an engine value that translate_value() has already sent whole. */
     bool restored;
 };
+/* Returns about how many bytes these words take in a command. */
+size_t translate_words_bytes(const struct bytes *words, uint32_t count);
+/* Makes room for about `bytes` more. Returns false if the process cannot hold them, or the copy of
+ * `out` in the backlog. */
+MUST_CHECK bool translate_try_room(struct buf *out, size_t bytes);
 /* The next two functions return false if there is no translation or no memory. */
 MUST_CHECK bool translate_effect(struct buf *out, const struct effect *e);
 MUST_CHECK bool translate_value(struct buf *out, struct bytes key, const struct record *r);

@@ -120,3 +120,17 @@ def test_a_replica_that_was_behind_frees_expired_history_before_it_goes_on():
         os.kill(replica.pid, signal.SIGCONT)
         until(lambda: c.call("WAIT", 1, 100) == 1)
         assert peak_bytes(replica) < LIMIT * 15 // 16
+
+
+def test_a_primary_survives_an_effect_that_takes_far_more_as_commands():
+    """Resizing a ring logs six bytes for each element, and a replica is sent about twenty more."""
+    with start_process(shards=1, args=["--save", ""], prefix=["prlimit", f"--as={200 << 20}", "--core=0"]) as node, start_process(shards=1) as replica:
+        c, size = node.client(), 1_000_000
+        follow(replica.client(), node.port)
+        c.pipeline([("ARSET", "ring", at, *[1] * 20_000) for at in range(0, size, 20_000)])
+        for step in range(50):
+            if c.call_raw("ARRING", "ring", size - 1 - step, 1).startswith(b"-OOM"):
+                break
+            c.pipeline([("SETBIT", f"{step}.{i}", 2_000_000, 1) for i in range(16)])
+        assert 0 < step < 49
+        until(lambda: replica.client().call_raw("ARLEN", "ring") == c.call_raw("ARLEN", "ring"))
