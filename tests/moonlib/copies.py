@@ -266,8 +266,17 @@ def everything(servers):
 
 
 def move_slots(source, target, first, last):
-    soon(lambda: not source.error("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", first, last, "NODE", target.id))
-    soon(lambda: any(a <= first <= b and owner[2].decode() == target.id for a, b, owner, *_ in source.call("CLUSTER", "SLOTS")))
+    """A migration is given up when a starved replica leaves its in-sync set. Only then is it asked for again."""
+    def ask():
+        return not source.error("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", first, last, "NODE", target.id)
+
+    def has_moved():
+        if "in-sync replicas" in str(source.call("CLUSTER", "GETSLOTMIGRATIONS")[:1]):
+            ask()
+        return any(a <= first <= b and owner[2].decode() == target.id for a, b, owner, *_ in source.call("CLUSTER", "SLOTS"))
+
+    soon(ask)
+    soon(has_moved)
     soon(lambda: all(source.call("CLUSTER", "COUNTKEYSINSLOT", slot) == 0 for slot in (first, last)))
 
 

@@ -88,7 +88,8 @@ const char *migration__obstacle(const struct slotmap *map, const struct topo_mig
     if (to == SLOTMAP_NONE || map->nodes[map->groups[to].primary].down)
         return "the target has failed";
     if (map->groups[from].epoch != m->source_epoch || map->groups[to].epoch != m->target_epoch)
-        return "the source or the target has had a failover, a restart or a change of slots";
+        return "the source or the target has had a failover, a restart, or a change of its slots "
+               "or in-sync replicas";
     return NULL;
 }
 
