@@ -149,11 +149,12 @@ def test_the_console_completes_keys_indexes_and_cypher(ui, db):
     editor = ui.main.get_by_label("Command", exact=True)
     for typed, whole in [("GET col", 'GET "colour of sky"'), ("FT.SEARCH fr", "FT.SEARCH fruit"), ("FT.SEARCH fruit @pr", "FT.SEARCH fruit @price"),
                          ('GRAPH.QUERY sky "MATCH (n:Pl', 'GRAPH.QUERY sky "MATCH (n:Planet')]:
-        editor.fill("")
+        editor.press("Control+a")  # Unlike fill(), this selects in the editor's own state, which follows the page's selection with a delay.
         editor.press_sequentially(typed)
+        expect(editor).to_have_text(typed)
         editor.press("Tab")
         expect(editor).to_be_focused()
-        until(lambda: editor.press("Tab") or editor.inner_text() == whole, pause=0.3)  # noqa: B023
+        until(lambda: editor.press("Tab") or editor.inner_text() == whole, pause=0.3, tell=editor.inner_text)  # noqa: B023
     expect(editor.locator(".token-label")).to_have_text(":Planet")
 
 
