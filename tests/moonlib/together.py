@@ -1,5 +1,6 @@
 """Helpers that run several clients at once and wait for conditions."""
 import contextlib
+import os
 import pathlib
 import threading
 import time
@@ -90,12 +91,14 @@ def tasks_of(pid):
 def until_at_rest(pid):
     """Waits until the node has done all it can with the requests sent so far: every thread sleeps, and none has run between two polls. A
     thread that waits for a CPU is not at rest. One in DEBUG SLEEP or on a hanging disk is."""
-    def look():
-        return [((task / "stat").read_text().rsplit(")", 1)[1].split()[0], (task / "schedstat").read_text()) for task in tasks_of(pid)]
+    def look(threads):
+        return [(os.pread(stat, 1024, 0).rsplit(b")", 1)[1][1:2], os.pread(runs, 1024, 0)) for stat, runs in threads]
 
     def rests():
-        with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # A thread may have ended.
-            first = look()
-            return all(state == "S" for state, _ in first) and look() == first
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError), contextlib.ExitStack() as files:  # A thread may have ended.
+            # Both looks must fit between two ticks of the shards' timers, on a crowded machine too. So the files are opened first.
+            threads = [[files.enter_context((task / name).open("rb", 0)).fileno() for name in ("stat", "schedstat")] for task in tasks_of(pid)]
+            first = look(threads)
+            return all(state == b"S" for state, _ in first) and look(threads) == first
 
     until(rests)
