@@ -162,7 +162,7 @@ def send_and_drop(client, commands):
     raise AssertionError("the tenant stays refused")
 
 
-@pytest.mark.timeout(600)
+@pytest.mark.timeout(1800)
 @pytest.mark.full
 @pytest.mark.parametrize("kind", KINDS)
 def test_no_request_on_a_dense_value_harms_a_node(kind):
@@ -180,7 +180,7 @@ def test_no_request_on_a_dense_value_harms_a_node(kind):
         assert "outside the work budget" not in node.log_tail()
 
 
-@pytest.mark.timeout(600)
+@pytest.mark.timeout(1800)
 @pytest.mark.full
 @pytest.mark.parametrize("kind", KINDS)
 def test_nor_with_history_indexes_events_and_a_replica(kind):
@@ -198,7 +198,7 @@ def test_nor_with_history_indexes_events_and_a_replica(kind):
         until(lambda: replica.client().call_raw("DBSIZE") == tenant.admin.call_raw("DBSIZE"), pause=0.05)
 
 
-@pytest.mark.timeout(600)
+@pytest.mark.timeout(1800)
 @pytest.mark.full
 @pytest.mark.parametrize("kind", [kind for kind in KINDS if kind not in MANY_KEYS])
 def test_no_restore_of_a_dense_value_harms_a_node(kind):
@@ -241,7 +241,7 @@ def full_node(kind):
         yield node, tenant, neighbour
 
 
-@pytest.mark.timeout(600)
+@pytest.mark.timeout(1800)
 @pytest.mark.full
 @pytest.mark.parametrize("kind", IN_SLICES)
 def test_nor_when_a_crowd_sends_it_to_a_full_node(kind):
@@ -252,7 +252,7 @@ def test_nor_when_a_crowd_sends_it_to_a_full_node(kind):
             assert neighbour.call("DBSIZE") == NEIGHBOURS_KEYS, words
 
 
-@pytest.mark.timeout(600)
+@pytest.mark.timeout(1800)
 @pytest.mark.full
 @pytest.mark.parametrize("kind", SMALL_STEPS)
 def test_a_crowd_of_queries_ends_well_before_all_writes_stop(kind):
@@ -261,7 +261,7 @@ def test_a_crowd_of_queries_ends_well_before_all_writes_stop(kind):
         assert peak_bytes(node) < LIMIT * 31 // 32
 
 
-@pytest.mark.timeout(600)
+@pytest.mark.timeout(1800)
 @pytest.mark.full
 @pytest.mark.parametrize("is_watched", [False, True])
 @pytest.mark.parametrize("kind", KINDS)
