@@ -122,8 +122,8 @@ LINT = [
     Stage("lint-sdk", "linters and type checkers of the console, the SDKs and jepsen/", [LINT_PYTHON, "tests/lint/sdk"]),
 ]
 
-# Only with this variable do tests repeat the same code with more random input, numbers of shards and backends, or for longer.
-LONG = {"MOON_TEST_FULL": "1"}
+# Only with MOON_TEST_FULL do tests repeat the same code with more random input, numbers of shards and backends, or for longer.
+LONG = {"MOON_TEST_FULL": "1", "PYTEST_TIMEOUT": "900"}
 ONE_BY_ONE = {"TEST_JOBS": "1", "TEST_TIMEOUT": str(FULL_SECONDS_MAX)}
 NEWEST_REDIS = {"MOON_REFERENCE_BIN": f"{ROOT}/build/tools/newest/redis-server"}
 # A node does not free its data before it exits, which is no leak.
