@@ -25,7 +25,7 @@ void draft__reply_conflict(const struct overlay *o, struct reply *reply, const c
 static bool is_unchanged(const struct overlay *o, struct reply *reply)
 {
     for (const struct txn_key *k = o->keys; k != NULL; k = k->next) {
-        bool expired = k->due_ms >= 0 && k->due_ms <= o->shard->run.now_ms;
+        bool expired = k->due_ms >= 0 && k->due_ms <= draft__passed_ms(o);
         if (!k->changed && !expired) continue;
         draft__reply_conflict(o, reply, "key", k->key.name,
                               expired ? "has expired" : "has changed");

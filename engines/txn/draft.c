@@ -47,6 +47,7 @@ struct overlay *draft__overlay(struct draft *d, uint64_t shard)
     o->engine = engine_state_on(o->shard, &txn_engine);
     o->scope = d->scope;
     o->listens = !d->is_alone;
+    o->sees_expired = d->sees_expired;
     o->peeks.tag = MEM_EXEC;
     o->peeks_due_ms = INT64_MAX;
     ++*(o->listens ? &o->engine->overlays : &o->engine->deaf_overlays);
@@ -101,7 +102,11 @@ struct txn_key *draft__key(struct draft *d, const struct db_key *key, struct rep
 struct record *draft__stored(const struct txn_key *k)
 {
     struct shard *s = k->overlay->shard;
+    uint8_t access = s->run.access; /* That of the last request, which may be another client's. */
+    s->run.access &= (uint8_t)~ACCESS_EXPIRED;
+    if (k->overlay->sees_expired) s->run.access |= ACCESS_EXPIRED;
     bool exists = !draft__is_flushed(k->overlay, k->key.db) && shard_has_key(s, &k->key);
+    s->run.access = access;
     return exists ? db_find(s->ks, &k->key) : NULL;
 }
 

@@ -46,6 +46,7 @@ struct draft {
     const struct draft_queues *queues;
     struct scope scope;  /* The client's workspace. The remaining fields start zeroed. */
     bool is_interactive; /* It belongs to a TXN. */
+    bool sees_expired;   /* Its client has sent CLIENT IMPORT-SOURCE ON. */
     /* The draft is a part of a transaction across nodes, and so has no limit on its keys. */
     bool is_part;
     /* Nobody else can change its keys, so the writes of other clients need not be watched. */

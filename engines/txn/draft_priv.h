@@ -100,6 +100,7 @@ struct overlay {
     struct watched_predicate *predicates;
     uint32_t predicates_count;
     bool listens; /* It needs the engine to receive changes. */
+    bool sees_expired;
     /* The databases that the transaction has emptied. All overlays have the same values. */
     bool has_flushed, has_flushed_all;
     uint64_t flushed[DATABASES_MAX / 64];
@@ -138,6 +139,11 @@ bool draft__is_offloaded(const struct txn_key *k);
 /* Values that are loaded while shards are held stay in memory meanwhile. Returns false after an error
  * reply if `bytes` of them are too much for the workspace or the process. */
 bool draft__affords_loads(const struct draft *d, size_t bytes, struct reply *reply);
+/* Returns the time against which the draft checks expiry, like exec_passed_ms(). */
+static inline int64_t draft__passed_ms(const struct overlay *o)
+{
+    return o->sees_expired ? 0 : o->shard->run.now_ms;
+}
 /* Returns when a value that is read now stops being the same, or -1. */
 static inline int64_t draft__due_ms(const struct record *r, int64_t now_ms)
 {

@@ -201,7 +201,7 @@ int64_t partial__acknowledged(const struct txn_key *k)
 
 void partial__correct(const struct txn_key *k, const struct request *rq, struct reply *reply)
 {
-    if (need_of(rq) != COPIES_LENGTH || record_expired(k->copy, k->overlay->shard->run.now_ms))
+    if (need_of(rq) != COPIES_LENGTH || record_expired(k->copy, draft__passed_ms(k->overlay)))
         return;
     reply->out->len = reply->start;
     reply_i64(reply, (int64_t)value_len(k->copy) + k->partial.omitted);

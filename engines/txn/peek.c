@@ -23,7 +23,7 @@ static void note_peek(struct draft *d, const struct db_key *key, size_t count)
     struct engine_state *e = o->engine;
     const struct record *r = db_peek(o->shard->ks, key);
     const struct peek peek = {key->hash, e->changes, key->slot};
-    int64_t now_ms = o->shard->run.now_ms;
+    int64_t now_ms = draft__passed_ms(o);
     int64_t due_ms = r != NULL && !record_expired(r, now_ms) ? draft__due_ms(r, now_ms) : -1;
     assert(o->listens);
     if (e->stamps == NULL) e->stamps = mem_zalloc(MEM_ENGINE, STAMPS * sizeof *e->stamps);
@@ -47,7 +47,7 @@ static bool has_changed(const struct engine_state *e, const struct peek *p)
 
 bool peeks__hold(const struct overlay *o, struct reply *reply)
 {
-    bool holds = o->shard->run.now_ms < o->peeks_due_ms;
+    bool holds = draft__passed_ms(o) < o->peeks_due_ms;
     EACH_IN (const struct peek, p, &o->peeks)
         holds = holds && !has_changed(o->engine, p);
     if (!holds) reply_error(reply, "TXNCONFLICT a key has changed or expired since it was read");

@@ -209,7 +209,7 @@ static uint32_t list_written(const struct draft *d, const struct request *rq, st
         for (const struct txn_key *k = d->overlay[i]->keys; k != NULL; k = k->next) {
             struct bytes name = scope_remove(scope_bytes(&d->scope), k->key.name);
             if (!k->written || k->key.db != rq->key.db || k->copy == NULL ||
-                record_expired(k->copy, d->shard[i]->run.now_ms) ||
+                record_expired(k->copy, draft__passed_ms(k->overlay)) ||
                 !matches(pattern, name, steps_left))
                 continue;
             if (type.data != NULL && value_type_by_name(type) != record_type(k->copy)) continue;

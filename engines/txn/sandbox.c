@@ -687,7 +687,8 @@ bool sandbox__may_push(struct draft *d, const struct saved_args *push, struct re
     (void)slab_use(s->slab);
     struct record *queue = k->written && k->kind == COPY_WHOLE ? k->copy : draft__stored(k);
     /* A queue's partial copy differs from the stored value only in its TTL and in acknowledged messages. */
-    if (k->kind == COPY_PARTIAL && record_expired(k->copy, x.now_ms)) queue = NULL;
+    if (k->kind == COPY_PARTIAL && record_expired(k->copy, draft__passed_ms(k->overlay)))
+        queue = NULL;
     if (!sandbox__exchange(k, &queue)) {
         shard_reply_refused(reply, RC_NOMEM);
         return false;

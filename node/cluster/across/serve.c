@@ -556,6 +556,7 @@ static void run_items(struct message *m, struct worker *w)
         store__claim(m->part, key);
     order__leave(across__conn(m->conn));
     if (is_batch_claim(m)) pipeline__open(m->conn, m->part);
+    m->draft->sees_expired = m->conn->session.access & ACCESS_EXPIRED;
     run_each_item(m, w);
     if (m->has_peeked)
         draft_note_peeks(m->draft, (const void *)m->keys.data, COUNT_IN(struct db_key, &m->keys));

@@ -263,6 +263,7 @@ static enum script_call run_on_draft(struct shard *s, const struct request *rq, 
     stop_inverses();
     if (d->shards == 0) *d = txn_empty_draft(w, workspace_scope(undo.conn));
     d->is_part = d->is_alone = d->is_in_script = d->has_no_limit = true;
+    d->sees_expired = rq->access & ACCESS_EXPIRED;
     struct arena_mark mark = arena_mark(&w->args);
     uint64_t held = s->run.cross != NULL ? s->run.cross->mask : shard_bit(s->index);
     uint64_t shards = dispatch__shards_of(w, rq) & held;

@@ -122,10 +122,13 @@ enum session_option {
     OPTION_KEEPS_READS = 1 << 23, /* Reads leave receipts too. */
 };
 
+/* The options that a client sets with CLIENT, which hold on whichever node has its keys. */
+#define CHOSEN_ACCESS (ACCESS_NO_TOUCH | ACCESS_EXPIRED)
+
 static uint32_t options_of(const struct proxy_job *j, const struct upstream *u)
 {
     const struct conn *c = j->client->conn;
-    uint32_t access = ACCESS_NO_TOUCH | (j->flags & JOB_ONE_NODE_EACH ? 0 : ACCESS_ONE_ADDRESS);
+    uint32_t access = CHOSEN_ACCESS | (j->flags & JOB_ONE_NODE_EACH ? 0 : ACCESS_ONE_ADDRESS);
     uint32_t options = (c->session.access & access) | (uint32_t)c->session.db << 8 |
                        (uint32_t)c->session.trigger_depth << 24 | OPTION_PUBLISHES |
                        OPTION_TAKES_BACK;
@@ -253,7 +256,7 @@ static void run_session(struct call *call)
     struct proxy_client *p = proxy__of(c);
     uint64_t options = number_at(call, 2), durability = number_at(call, 3);
     c->session.proto = number_at(call, 1) == 3 ? 3 : 2;
-    c->session.access = (uint8_t)((options & (ACCESS_NO_TOUCH | ACCESS_ONE_ADDRESS)) |
+    c->session.access = (uint8_t)((options & (CHOSEN_ACCESS | ACCESS_ONE_ADDRESS)) |
                                   (c->session.access & ACCESS_SCOPED));
     c->session.db = (uint8_t)(options >> 8);
     if (options >> 24 != 0) queue_trigger_set_depth(c, (uint8_t)(options >> 24));

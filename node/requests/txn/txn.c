@@ -723,6 +723,7 @@ void txn__begin(struct conn *c, bool read_committed)
                               .conflict.tag = MEM_CONN,
                               .read_committed = read_committed};
     t->draft.is_interactive = true;
+    t->draft.sees_expired = c->session.access & ACCESS_EXPIRED;
     t->is_share = conn_is_peer(c);
     t->cost.shape = (struct shape){.scope = c->scope, .command = "txn"};
     c->module[CONN_MODULE(txn)] = t;
