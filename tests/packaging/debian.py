@@ -37,7 +37,8 @@ def kept(name, recipe):
         made_by.unlink(missing_ok=True)
         shutil.rmtree(folder, ignore_errors=True)
         folder.mkdir(parents=True)
-        sh(f"out={shlex.quote(str(folder))}; {recipe}")
+        # mmdebstrap mounts /dev/shm and /proc below the folder. In a namespace, they do not outlast a run that is interrupted.
+        sh(f"out={shlex.quote(str(folder))} unshare -m bash -ec {shlex.quote(recipe)}")
         made_by.write_text(stamp)
     return folder
 

@@ -53,7 +53,7 @@ def test_systemd_has_nothing_to_say_about_the_unit(programs, tmp_path):
 def test_the_image_is_built_and_serves(tmp_path):
     """The base image is a fresh Debian, so no registry is contacted. The running container has only loopback."""
     buildah = ["buildah", f"--root={tmp_path}/images", f"--runroot={tmp_path}/run", "--storage-driver=vfs"]
-    said("mmdebstrap", "--variant=apt", "bookworm", tmp_path / "base.tar")
+    said("unshare", "-m", "mmdebstrap", "--variant=apt", "bookworm", tmp_path / "base.tar")
     base = said(*buildah, "from", "scratch").split()[-1]
     said(*buildah, "add", base, tmp_path / "base.tar", "/")
     said(*buildah, "commit", "--rm", base, "localhost/base")
