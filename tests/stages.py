@@ -14,6 +14,8 @@ LINT_PYTHON = f"{ROOT}/build/lint/venv/bin/python"
 CPUS = len(os.sched_getaffinity(0))
 SECONDS_MAX = int(os.environ.get("MOON_STAGE_SECONDS_MAX", "3600"))  # This limits a job. Each test has its own, much shorter limit.
 FULL_SECONDS_MAX = 4 * SECONDS_MAX
+# These keep many threads busy, as do nodes under a sanitizer. Six such jobs on two CPUs starve a cluster until it has no leader.
+CROWDING = {"amplifier-long", "storm-long", "console-full", "failover-full", "history-full", "history-across"}
 
 
 @dataclasses.dataclass(eq=False)
@@ -64,7 +66,8 @@ def pytest(name, what, folder, only=("",), without=(), args=(), needs=(), env=No
     argv = [PYTHON, "-m", "pytest", "-v", *args, *(["-m", "not speed"] if name.endswith(("-asan", "-tsan")) else [])]
     # Otherwise glibc maps each large reply anew, and the page faults double its cost.
     env = {"MALLOC_MMAP_THRESHOLD_": str(128 << 20), "MALLOC_TRIM_THRESHOLD_": str(256 << 20), **(env or {})}
-    return Stage(name, what, argv, files, needs=("build-venv", "build-node", *needs), env=env, **more)
+    slots = 2 if name in CROWDING or name.endswith(("-asan", "-tsan")) else 1
+    return Stage(name, what, argv, files, needs=("build-venv", "build-node", *needs), env=env, slots=slots, **more)
 
 
 def one_address(name, what, folder, args=(), **more):
