@@ -4,6 +4,7 @@
 #include "engines/sketch/edit.h"
 #include "shard/base/assert.h"
 #include "shard/base/compact.h"
+#include "shard/base/minmax.h"
 #include "shard/types/section.h"
 
 struct sketch *sketch_new(const struct sketch_kind *kind)
@@ -221,6 +222,16 @@ static size_t saved_bytes(const struct engine_value *v)
     return count_bytes(v) + count_bytes(v) / 256;
 }
 
+/* The header is saved in one piece with the first page. That of a t-digest has all its centroids. */
+static size_t longest_save(const struct engine_value *v)
+{
+    const struct sketch *s = sketch_of(v);
+    size_t bytes = count_bytes(v) + SKETCH_PAGE_BYTES;
+    for (uint32_t i = 0; i < s->planes_count; i++)
+        bytes -= min_u64(s->planes[i].bytes, bytes - SKETCH_PAGE_BYTES);
+    return bytes;
+}
+
 /* Validates a sketch by rebuilding one from its header, since `build` checks all invariants of the
  * sketch's kind. */
 static bool check(const struct engine_value *v)
@@ -283,7 +294,7 @@ HOOKS(bloom) HOOKS(cuckoo) HOOKS(counts) HOOKS(topk) HOOKS(tdigest)
      .apply = apply,        .save = sketch_save, .freeze = sketch_freeze, .forms = &kind##_form, .forms_count = 1,                \
      .as_commands = kind##_as_commands, .len = count_elements, .bytes = count_bytes, .saved_bytes = saved_bytes,                  \
      .digest = sketch_digest, .digest_section = value_section_of_saved, .check = check, .as_json = as_json, .compact = compact,         \
-     .may_be_offloaded = true}
+     .longest_save = longest_save, .may_be_offloaded = true}
 const struct engine_type sketch_types[SKETCH_TYPES] = {
     [TYPE_BLOOM] = TYPE(bloom, 16, "MBbloom--", "moon-bf--"),
     [TYPE_CUCKOO] = TYPE(cuckoo, 17, "MBbloomCF", "moon-cf--"),

@@ -145,6 +145,10 @@ bool workspace__takes_value(struct exec *x, const struct record *r, const struct
     if (ws == NULL || value_bytes(r) <= headroom_element_max()) return true;
     if (record_type(r) == json_type.id)
         return passes(x, refuse(ws, longest_name_in(json_of_record(r))));
+    if (record_is_engine(r) && !engine_value_can_save(engine_value_of(r), 0)) {
+        exec_reply_nomem(x);
+        return false;
+    }
     struct measure m = {.tap.record = measure_record};
     struct value_pieces pieces = {.begun = false};
     while (shard_save_piece(x->shard, &m.tap, key->db, key->slot, r, &pieces))
