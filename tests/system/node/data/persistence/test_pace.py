@@ -107,7 +107,7 @@ def test_a_shard_that_waits_in_a_command_drops_its_history(tmp_path):
         c.call("TEMPORAL.RETAIN", "{a}h", 2000)
         for i in range(500):
             c.call("SET", f"{{a}}h{i % 10}", bytes(100_000))
-        until(lambda: used(c) < 20 << 20)
+        until(lambda: used(c) < 8 << 20)  # The next keys take 113 of the 128 MB.
         assert set(c.pipeline([("SETBIT", f"{{b}}{i}", 256_000, 1) for i in range(3600)])) == {0}
         let_pass(0.01, "the last record gets a later time")
         c.call("SETBIT", "{a}large", 30_000_000, 1)
