@@ -101,8 +101,9 @@ def test_wrong_values_are_found_on_the_disk_of_a_site(tmp_path):
 def await_rounds(site_nodes, rounds=3):
     for node in site_nodes:
         keys = soon(lambda node=node: call(node, "DBSIZE"))
-        goal = info(node)["compare_keys"] + rounds * keys
-        soon(lambda node=node, goal=goal: info(node)["compare_keys"] >= goal)
+        before = info(node)["compare_keys"]
+        for done_rounds in range(1, rounds + 1):  # The limit for a hang applies to each round.
+            soon(lambda node=node, goal=before + done_rounds * keys: info(node)["compare_keys"] >= goal)
         assert info(node)["compare_slots_found"] == 0
 
 
