@@ -104,6 +104,7 @@ enum proxy_verdict ways__in_txn(struct conn *c, const struct request *rq)
     if (!txn_is_empty(c)) c->flags |= CONN_WROTE;
     if (txn_is_commit(rq->spec)) return commit(c, rq);
     if (rq->spec->txn == IN_TXN_PLAIN) return PROXY_LOCAL;
+    if (!txn_fix_access(c)) return PROXY_LOCAL; /* Where it is refused. */
     if (!(rq->spec->flags & CMD_PUBSUB)) route__add_keys(w, &keys, rq);
     if (away__query(c).len > 0) return PROXY_LOCAL;
     bool lists_all = !(rq->spec->flags & CMD_WRITE) && across_covers(c, rq) &&

@@ -77,7 +77,7 @@ static void run_import_source(struct call *c)
 
 // clang-format off
 static const struct cmd_spec subs[] = {
-    {.name = "IMPORT-SOURCE", .run_conn = run_import_source, .arity = 3, .flags = CONN_FLAGS | CMD_NO_MULTI, CONN_ROW, .preset = PRESET_ADMIN, .txn = IN_TXN_NESTED, .traits = TRAIT_KEEPS_CACHING, .since = "8.1.0", .summary = "Lets the connection of a tool that copies data see expired keys.", .syntax = "<ON | OFF>"},
+    {.name = "IMPORT-SOURCE", .run_conn = run_import_source, .arity = 3, .flags = CONN_FLAGS | CMD_NO_MULTI, CONN_ROW, .preset = PRESET_ADMIN, .txn = IN_TXN_PLAIN, .traits = TRAIT_KEEPS_CACHING, .since = "8.1.0", .summary = "Lets the connection of a tool that copies data see expired keys.", .syntax = "<ON | OFF>"},
 };
 static const struct cmd_spec rows[] = {
     {.name = "CLIENT", .subs = subs, .subs_count = COUNT_OF(subs)},

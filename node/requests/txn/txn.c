@@ -47,6 +47,7 @@ struct transaction {
     struct conn *conn;
     struct request rq; /* The request that is running. */
     bool read_committed, stepping, step_ok;
+    bool has_used_data; /* On any node. */
     /* The transaction runs on another node, which counts its outcome (node/cluster/ways/txn.c). */
     bool is_away;
     bool is_share, has_come_to_commit; /* With `is_share`, another node has forwarded it. */
@@ -88,8 +89,10 @@ static void note_use(struct transaction *t)
 
 static void roll_back(struct transaction *t)
 {
+    bool sees_expired = t->draft.sees_expired;
     draft_discard(&t->draft);
     t->draft.is_interactive = true; /* A transaction that went away may yet get a share here. */
+    t->draft.sees_expired = sees_expired;
     buf_free(&t->writes);
     note_use(t);
 }
@@ -518,6 +521,15 @@ static bool run_admitted(struct transaction *t, struct request *rq, enum cmd_txn
     return false;
 }
 
+bool txn_fix_access(struct conn *c)
+{
+    struct transaction *t = txn_of(c);
+    bool sees_expired = c->session.access & ACCESS_EXPIRED;
+    if (!t->has_used_data && t->draft.shards == 0) t->draft.sees_expired = sees_expired;
+    t->has_used_data = true;
+    return t->draft.sees_expired == sees_expired;
+}
+
 static enum admission txn_request(struct conn *c, struct request *rq)
 {
     struct transaction *t = txn_of(c);
@@ -544,6 +556,10 @@ static enum admission txn_request(struct conn *c, struct request *rq)
                        "cannot commit now. Send TXN ABORT, and run the command outside",
                        commands_full_name(rq->spec));
         refuse(c, rq, error);
+    } else if (rule != IN_TXN_PLAIN && !txn_fix_access(c)) {
+        refuse(c, rq,
+               "ERR CLIENT IMPORT-SOURCE was switched after this transaction had used data. Send "
+               "TXN ABORT, and switch it before the first command");
     } else if (admit(c, rq)) {
         if (rule == IN_TXN_PLAIN || run_admitted(t, rq, rule)) return ADMISSION_RUN;
     }

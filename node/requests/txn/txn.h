@@ -14,6 +14,9 @@ bool txn_is_commit(const struct cmd_spec *spec);
 bool txn_reads_committed(const struct conn *c);
 /* Returns true if the transaction depends on no data of this node. */
 bool txn_is_empty(const struct conn *c);
+/* Call it before a command uses data. The first such command decides whether the transaction sees
+ * expired keys, because later ones build on what it saw. Returns false if c has switched since. */
+MUST_CHECK bool txn_fix_access(struct conn *c);
 /* Notes that an empty transaction continues on another node, and calls `each` for every message
  * that it has queued for publishing. */
 void txn_send_away(struct conn *c, void (*each)(void *ctx, const struct request *rq), void *ctx);

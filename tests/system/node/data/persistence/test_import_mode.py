@@ -25,8 +25,6 @@ def test_the_source_sees_expired_keys(start, shards):
         assert source.pipeline([("MULTI",), *(("INCR", key) for key in KEYS), ("EXEC",)])[-1] == [3] * len(KEYS)
         assert source.call("EVAL", "return redis.call('MGET', unpack(KEYS))", len(KEYS), *KEYS) == [b"3"] * len(KEYS)
         assert source.pipeline([("TXN", "BEGIN"), *(("DECR", key) for key in KEYS)])[1:] == [2] * len(KEYS)
-        with pytest.raises(ReplyError, match="while in TXN"):
-            source.call("CLIENT", "IMPORT-SOURCE", "OFF")
         assert source.call("TXN", "COMMIT") == b"OK" and source.call("MGET", *KEYS) == [b"2"] * len(KEYS)
         assert other.pipeline([("TXN", "BEGIN"), ("EXISTS", *KEYS), ("TXN", "COMMIT")]) == [b"OK", 0, b"OK"]
         assert source.call("RENAME", "k1", "k2") == b"OK" and source.call("GET", "k2") == b"2"
@@ -36,6 +34,24 @@ def test_the_source_sees_expired_keys(start, shards):
         other.call("CONFIG", "SET", "import-mode", "no")
         until(lambda: other.call("DBSIZE") == 1)
         assert other.call("GET", "k0") == b"2"
+
+
+@pytest.mark.parametrize(("start", "shards"), [(start_moon, 4), (start_front, 2)])
+def test_the_option_is_switched_inside_a_txn(start, shards):
+    on, off = ("CLIENT", "IMPORT-SOURCE", "ON"), ("CLIENT", "IMPORT-SOURCE", "OFF")
+    with start(shards=shards) as node, node.client() as c:
+        c.call("CONFIG", "SET", "import-mode", "yes")
+        c.pipeline([on, *(("SET", key, 1, "PXAT", 1000) for key in KEYS), off])
+        replies = c.pipeline([("TXN", "BEGIN"), on, ("EXISTS", *KEYS), on, *(("INCR", key) for key in KEYS), off, ("TXN", "COMMIT")])
+        assert replies == [b"OK", b"OK", len(KEYS), b"OK", *[2] * len(KEYS), b"OK", b"OK"]
+        assert c.pipeline([on, ("TXN", "BEGIN"), off, ("EXISTS", *KEYS), ("TXN", "COMMIT")])[3:] == [0, b"OK"]
+        for key in KEYS:
+            assert c.pipeline([on, ("TXN", "BEGIN"), ("INCR", key), off]) == [b"OK", b"OK", 3, b"OK"]
+            with pytest.raises(ReplyError, match="IMPORT-SOURCE was switched"):
+                c.call("INCR", key)
+            with pytest.raises(ReplyError, match="EXECABORT"):
+                c.call("TXN", "COMMIT")
+        assert c.pipeline([on, ("MGET", *KEYS)])[1] == [b"2"] * len(KEYS)
 
 
 @pytest.mark.parametrize("start", [start_moon, start_front])
