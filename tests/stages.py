@@ -14,8 +14,6 @@ LINT_PYTHON = f"{ROOT}/build/lint/venv/bin/python"
 CPUS = len(os.sched_getaffinity(0))
 SECONDS_MAX = int(os.environ.get("MOON_STAGE_SECONDS_MAX", "3600"))  # This limits a job. Each test has its own, much shorter limit.
 FULL_SECONDS_MAX = 4 * SECONDS_MAX
-# These keep many threads busy, as do nodes under a sanitizer. Six such jobs on two CPUs starve a cluster until it has no leader.
-CROWDING = {"amplifier-long", "storm-long", "console-full", "failover-full", "history-full", "history-across"}
 
 
 @dataclasses.dataclass(eq=False)
@@ -33,7 +31,7 @@ class Stage:
     also: Optional[str] = None
     # Jobs that name the same thing here never run at the same time.
     locks: Optional[str] = None
-    # How many of the queue's slots a job takes.
+    # How many of the queue's slots a job takes. Six jobs that keep many threads busy would starve a cluster on two CPUs until it has no leader.
     slots: int = 1
 
     @property
@@ -63,11 +61,12 @@ def part_of(things, parts):
 def pytest(name, what, folder, only=("",), without=(), args=(), needs=(), env=None, parts=1, **more):
     files = part_of(set(files_of(folder, only)) - set(files_of(folder, without)), parts)
     # With -v the log names each test when it begins, which shows the one that hangs.
-    argv = [PYTHON, "-m", "pytest", "-v", *args, *(["-m", "not speed"] if name.endswith(("-asan", "-tsan")) else [])]
+    argv = [PYTHON, "-m", "pytest", "-v", *args]
+    if name.endswith(("-asan", "-tsan")):
+        argv, more["slots"] = [*argv, "-m", "not speed"], 2
     # Otherwise glibc maps each large reply anew, and the page faults double its cost.
     env = {"MALLOC_MMAP_THRESHOLD_": str(128 << 20), "MALLOC_TRIM_THRESHOLD_": str(256 << 20), **(env or {})}
-    slots = 2 if name in CROWDING or name.endswith(("-asan", "-tsan")) else 1
-    return Stage(name, what, argv, files, needs=("build-venv", "build-node", *needs), env=env, slots=slots, **more)
+    return Stage(name, what, argv, files, needs=("build-venv", "build-node", *needs), env=env, **more)
 
 
 def one_address(name, what, folder, args=(), **more):
@@ -172,7 +171,7 @@ FULL = [
     Stage("lint-sdk-full", "the console's committed build is current", [LINT_PYTHON, "tests/lint/sdk", "prettier", "dist"], needs=("build-lint-venv",),
           locks=PACKAGES),
     pytest("sdk-full", "both SDKs as packages; the example programs; LangChain, LlamaIndex", "tests/sdk", env=LONG, whole=True, locks=PACKAGES),
-    pytest("console-full", "every view in a browser", "tests/console", env=LONG, whole=True, locks=PACKAGES),
+    pytest("console-full", "every view in a browser", "tests/console", env=LONG, whole=True, locks=PACKAGES, slots=2),
     Stage("suite", "the tests of Redis, if MOON_REDIS_SUITE names their git directory", ["tests/suite/run"], needs=("build-node",), locks=PACKAGES),
     Stage("suite-cluster", "the cluster tests of Redis, likewise", ["tests/suite/cluster"], needs=("build-node",), locks=PACKAGES),
     pytest("packaging", "package, alert rules", "tests/packaging", without=CHART, env=LONG, args=["-k", f"not {IMAGE} and not {SIXTEEN}"], needs=RELEASED,
@@ -180,11 +179,12 @@ FULL = [
     pytest("image", "the container image is built and serves", "tests/packaging", ("package",), env=LONG, args=["-k", IMAGE], also="packaging", whole=True),
     pytest("chart", "the chart and its pods", "tests/packaging", CHART, env=LONG, needs=RELEASED, also="packaging"),
     pytest("amplifier-long", f"two rounds of the amplifier, and a third of the states of a tenant, with {' '.join(PART)}", "tests/storm", AMPLIFIER,
-           args=PART, needs=(*ASAN, *RELEASED), env={**LONG, "MOON_AMPLIFY_ROUNDS": "2"}),
-    pytest("storm-long", "the same, longer and on more seeds", "tests/storm", without=AMPLIFIER, needs=REFERENCE, env={**LONG, "MOON_STORMS": "6"}),
-    pytest("failover-full", "30 faults of a cluster under load", "tests/history", ("failover_faults",), env={**LONG, "MOON_FAILOVER_ROUNDS": "30"}),
-    pytest("history-full", "the same, two minutes", "tests/history", ("history",), env={"MOON_HISTORY_SECONDS": "120"}),
-    pytest("history-across", "the same at the one address of three groups", "tests/history", ("across_history",), env=LONG),
+           args=PART, needs=(*ASAN, *RELEASED), env={**LONG, "MOON_AMPLIFY_ROUNDS": "2"}, slots=2),
+    pytest("storm-long", "the same, longer and on more seeds", "tests/storm", without=AMPLIFIER, needs=REFERENCE, env={**LONG, "MOON_STORMS": "6"},
+           slots=2),
+    pytest("failover-full", "30 faults of a cluster under load", "tests/history", ("failover_faults",), env={**LONG, "MOON_FAILOVER_ROUNDS": "30"}, slots=2),
+    pytest("history-full", "the same, two minutes", "tests/history", ("history",), env={"MOON_HISTORY_SECONDS": "120"}, slots=2),
+    pytest("history-across", "the same at the one address of three groups", "tests/history", ("across_history",), env=LONG, slots=2),
     pytest("docs-full", "the manual's examples with clusters", "tests/docs", env=LONG),
     pytest("crash-long", "the same, more rounds", "tests/crash", needs=ASAN, env={**LONG, "MOON_CRASH_ROUNDS": "30", "MOON_STEP_ROUNDS": "50"}),
     pytest("graph-full", "the whole TCK, more generated queries", "tests/graph", env=LONG),
