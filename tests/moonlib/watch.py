@@ -18,12 +18,14 @@ import sys
 import time
 
 from moonlib import simulator
+from moonlib.server import is_sanitized
 
 # The usual run gets a looser limit, because other tests run concurrently and delays from the host or from page faults are not
 # subtracted.
 PING_SECONDS_MAX = 0.2 if os.environ.get("MOON_TEST_FULL") else 1.0
 PAUSE_SECONDS = 0.005
 SILENT_SECONDS = 60
+SANITIZER_SLOWDOWN = 5  # Under ASan, commands take from 7 to 19 times as long.
 COMPUTING = "it measures how long a node computes"
 
 
@@ -98,10 +100,15 @@ class Stopwatch:
         return self.seconds()
 
 
-def cpu_seconds(client):
+def real_cpu_seconds(client):
     """Returns the CPU time that the client's server has used so far."""
     simulator.leave(COMPUTING)
     return sum(map(float, re.findall(rb"used_cpu_(?:sys|user):([\d.]+)", client.call("INFO", "cpu"))))
+
+
+def cpu_seconds(client):
+    """Returns the same without the share of a sanitizer, because the tests' bounds are for a plain build."""
+    return real_cpu_seconds(client) / (SANITIZER_SLOWDOWN if is_sanitized() else 1)
 
 
 def used_memory(client):

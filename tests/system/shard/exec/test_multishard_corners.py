@@ -11,7 +11,7 @@ from moonlib.server import start_moon
 from moonlib.setups import FULL, IOS, crossing, usually
 from moonlib.slots import key_on
 from moonlib.together import let_pass, until, until_at_rest
-from moonlib.watch import Stopwatch, cpu_seconds, used_memory
+from moonlib.watch import Stopwatch, real_cpu_seconds, used_memory
 
 SHARDS = 4
 
@@ -215,8 +215,8 @@ def test_a_watched_key_that_changes_while_exec_waits_for_another_script(homes, h
 def busy(client, key, seconds):
     """Returns commands on a list that take about `seconds` of CPU time on this machine and build."""
     client.call("RPUSH", key, *[1] * 50_000)
-    before, count = cpu_seconds(client), 0
-    while (took := cpu_seconds(client) - before) < 0.03:
+    before, count = real_cpu_seconds(client), 0
+    while (took := real_cpu_seconds(client) - before) < 0.03:
         count += len(client.pipeline([["LPOS", key, "none"]] * 10))
     return [["LPOS", key, "none"]] * int(count * seconds / took)
 

@@ -74,7 +74,7 @@ def reader(c, count, errors):
     return thread
 
 
-@pytest.mark.parametrize("bytes_each", (10, 15_000))
+@pytest.mark.parametrize("bytes_each", (pytest.param(10, marks=pytest.mark.speed), 15_000))
 @pytest.mark.parametrize("io", IOS)
 def test_who_waits_for_a_busy_shard_sleeps(io, bytes_each):
     """Many small requests use up the mailbox's credit for answers, and fewer requests of 15 KB fill the ring itself."""
