@@ -13,6 +13,7 @@
 #include "shard/types/cold.h"
 
 #define SLICE_NS 200000u
+#define NONSTOP_SLICE_NS 5000000u
 #define SLICE_BYTES (32u << 10)
 #define NAME_BYTES_MAX 4096u      /* In a slot without a sum, a longer key is only counted. */
 #define SLICE_WEIGHT (256u << 10) /* The parts in a slice weigh about this much at most. */
@@ -226,13 +227,14 @@ static void describe_slice(const struct shard *shard, struct slice *s, struct fa
 {
     const struct clock *clock = shard->reactor.clock;
     bool hurries = replication_opts.compares_nonstop;
-    uint64_t cpu_ns = clock_thread_cpu_ns(), end_ns = clock_mono_ns(clock) + SLICE_NS;
+    uint64_t cpu_ns = clock_thread_cpu_ns(),
+             end_ns = clock_mono_ns(clock) + (hurries ? NONSTOP_SLICE_NS : SLICE_NS);
     do {
         step(s);
     } while (s->round->db < DATABASES_MAX && !s->waits &&
              (hurries ? s->out->len < FLOW_BODY_MAX / 2
-                      : s->out->len < SLICE_BYTES && s->weight < SLICE_WEIGHT &&
-                            clock_mono_ns(clock) < end_ns));
+                      : s->out->len < SLICE_BYTES && s->weight < SLICE_WEIGHT) &&
+             clock_mono_ns(clock) < end_ns);
     cpu_ns = clock_thread_cpu_ns() - cpu_ns;
     spent_ns += cpu_ns;
     /* The copy may have to read those parts from its disk, so each byte counts as a nanosecond. */
