@@ -717,8 +717,8 @@ enum cli_exit backup_create(struct repository *r, struct peer *node, const struc
     }
     return cli_fail(CLI_REFUSED, "Try again when `moonctl health` passes.",
                     "backup: not made: at each of %u tries, slots or roles changed, a primary did "
-                    "not serve, or a "
-                    "transaction across nodes was undecided",
+                    "not serve or was too slow for the pause of writes, or a transaction across "
+                    "nodes was undecided",
                     TRIES);
 }
 
