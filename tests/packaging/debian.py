@@ -34,7 +34,8 @@ def kept(name, recipe):
     folder, stamp = KEPT / name, hashlib.sha256(recipe.encode()).hexdigest()
     made_by = KEPT / f"{name}.made-by"
     if not made_by.exists() or made_by.read_text() != stamp:
-        assert f" {folder}/" not in pathlib.Path("/proc/mounts").read_text(), f"unmount what is mounted below {folder}, which is about to be emptied"
+        as_listed = str(folder.resolve()).replace(" ", r"\040")
+        assert f" {as_listed}/" not in pathlib.Path("/proc/mounts").read_text(), f"unmount what is mounted below {folder}, which is about to be emptied"
         made_by.unlink(missing_ok=True)
         shutil.rmtree(folder, ignore_errors=True)
         folder.mkdir(parents=True)
