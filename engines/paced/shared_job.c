@@ -142,17 +142,19 @@ void shared_jobs_note_costly(const struct shard *shard)
 
 /* ---- on any shard */
 
-static bool may_have_grown(struct shared_job *e)
+/* A slice that allocates nothing can still make the process grow, by filling its buffers. */
+static bool may_go_on(struct shared_job *e, bool has_allocated)
 {
-    if (account_must_stop(e->memory.tenant, 0) || account_crowds_out_others(e->memory.tenant)) {
+    uint64_t tenant = e->memory.tenant;
+    if ((has_allocated && account_must_stop(tenant, 0)) || account_crowds_out_others(tenant)) {
         memory_budget.refusals++;
         return false;
     }
-    return e->counts_itself || e->grown_bytes <= 0 ||
+    return !has_allocated || e->counts_itself || e->grown_bytes <= 0 ||
            work_memory_change(&e->memory, (size_t)e->grown_bytes);
 }
 
-/* Returns true if the job goes on. One that has stopped growing always does. */
+/* Returns true if the job goes on. */
 static bool step(struct shared_job *e, uint32_t budget_us)
 {
     uint64_t before = account_enter(e->memory.tenant);
@@ -161,7 +163,7 @@ static bool step(struct shared_job *e, uint32_t budget_us)
     int64_t grown_bytes = mem_thread_bytes() - began_bytes;
     (void)account_enter(before);
     e->grown_bytes += grown_bytes;
-    e->lacks_memory = more && grown_bytes > 0 && !may_have_grown(e);
+    e->lacks_memory = more && !may_go_on(e, grown_bytes > 0);
     return more && !e->lacks_memory;
 }
 
